@@ -1,6 +1,6 @@
 /** The balance of a placement, what one join and one leave move beside the least there is, and how long it takes. */
 
-import { Placement, type RingStore } from '../src/engine/mesh/ranges/placement/placement.ts'
+import { Placement, type RingMember } from '../src/engine/mesh/ranges/placement/placement.ts'
 import { hash64Hex } from '../src/lib/hash.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 
@@ -36,8 +36,8 @@ export const placement: Benchmark = {
 }
 
 function figuresOf(mesh: number, count: number, ranges: number): Record<string, number> {
-  const [joining, ...stores] = storesOf(mesh, count + 1) as [RingStore, ...RingStore[]]
-  const leaving = stores[0] as RingStore
+  const [joining, ...stores] = storesOf(mesh, count + 1) as [RingMember, ...RingMember[]]
+  const leaving = stores[0] as RingMember
   const from = performance.now()
   const before = placed(stores, ranges)
   const ms = performance.now() - from
@@ -46,10 +46,10 @@ function figuresOf(mesh: number, count: number, ranges: number): Record<string, 
 
   const places = stores.map(({ store }) => before.rangesOf(store).length)
   const owned = stores.map(({ store }) => ownedBy(before, store))
-  const placesMean = (ranges * before.places) / count
+  const placesMean = (ranges * before.replicaCount) / count
   const join = moved(joined, before)
   const leave = moved(left, before)
-  const placesOf = (placement: Placement) => ranges * placement.places
+  const placesOf = (placement: Placement) => ranges * placement.replicaCount
   return {
     placesMost: Math.max(...places) / placesMean,
     ownedMost: Math.max(...owned) / (ranges / count),
@@ -66,14 +66,14 @@ function figuresOf(mesh: number, count: number, ranges: number): Record<string, 
   }
 }
 
-function storesOf(mesh: number, count: number): RingStore[] {
+function storesOf(mesh: number, count: number): RingMember[] {
   return Array.from({ length: count }, (_, i) => {
     const store = hash64Hex(`mesh ${mesh} store ${i}`) + hash64Hex(`mesh ${mesh} store ${i}`, 1)
     return { store, node: `node-${i}`, zone: '', weight: 1, state: 'live' }
   })
 }
 
-function placed(stores: readonly RingStore[], ranges: number): Placement {
+function placed(stores: readonly RingMember[], ranges: number): Placement {
   return new Placement(stores, { ranges, replicas: REPLICAS, ownership: 'spread' })
 }
 

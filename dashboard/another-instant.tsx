@@ -4,8 +4,8 @@ import type { JSX } from 'preact'
 import { hrefOf } from './place.ts'
 import { goTo } from './use-place.ts'
 
-export function AnotherInstant({ id }: { id: string }): JSX.Element {
-  const asked = (event: SubmitEvent): void => {
+export function ExplainTimeForm({ id }: { id: string }): JSX.Element {
+  const onSubmit = (event: SubmitEvent): void => {
     event.preventDefault()
     const at = new Date(String(new FormData(event.currentTarget as HTMLFormElement).get('at'))).getTime()
     if (Number.isFinite(at)) goTo(hrefOf('tasks', id, { at: String(at) }))
@@ -13,7 +13,7 @@ export function AnotherInstant({ id }: { id: string }): JSX.Element {
   return (
     <details>
       <summary>Explain another time</summary>
-      <form class="another" onSubmit={asked}>
+      <form class="another" onSubmit={onSubmit}>
         <label>
           Date and time
           <input type="datetime-local" name="at" step={1} required />

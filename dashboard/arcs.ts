@@ -2,8 +2,8 @@
 
 import type { RingView } from '../src/model/task/views.ts'
 
-const OUTER = 76
-const INNER = 60
+const OUTER_RADIUS = 76
+const INNER_RADIUS = 60
 
 export interface Arc {
   readonly from: number
@@ -31,5 +31,5 @@ export function arcPath(from: number, to: number): string {
     return `${(radius * Math.sin(angle)).toFixed(2)} ${(-radius * Math.cos(angle)).toFixed(2)}`
   }
   const isLarge = end - from > 0.5 ? 1 : 0
-  return `M${at(from, OUTER)}A${OUTER} ${OUTER} 0 ${isLarge} 1 ${at(end, OUTER)}L${at(end, INNER)}A${INNER} ${INNER} 0 ${isLarge} 0 ${at(from, INNER)}z`
+  return `M${at(from, OUTER_RADIUS)}A${OUTER_RADIUS} ${OUTER_RADIUS} 0 ${isLarge} 1 ${at(end, OUTER_RADIUS)}L${at(end, INNER_RADIUS)}A${INNER_RADIUS} ${INNER_RADIUS} 0 ${isLarge} 0 ${at(from, INNER_RADIUS)}z`
 }

@@ -4,31 +4,31 @@
  */
 
 import type { JSX } from 'preact'
-import { type Line, type Piece, piecesOf } from './lines.ts'
+import { type Segment, segmentsOf, type TimelineRow } from './lines.ts'
 import { Legend, Shape } from './marks.tsx'
-import { OUTCOME_WORDS, OUTCOMES } from './outcomes.ts'
+import { OUTCOME_LABELS, OUTCOMES } from './outcomes.ts'
 import { useWidth } from './parts.tsx'
 import { hrefOf } from './place.ts'
 import { type Span, ticksOf } from './span.ts'
-import { awayText, clockText, counted } from './words.ts'
+import { clockText, pluralize, relativeTimeText } from './words.ts'
 
 const ROW_PX = 32
 const SLOT_PX = 9
 
-export function AroundNow({
+export function Timeline({
   lines,
   span,
   now,
 }: {
-  lines: readonly Line[]
+  lines: readonly TimelineRow[]
   span: Span
   now: number
 }): JSX.Element {
-  const [place, width] = useWidth<HTMLDivElement>()
+  const [containerRef, width] = useWidth<HTMLDivElement>()
   const xOf = (at: number): number => ((at - span.from) / (span.to - span.from)) * width
   const ticks = ticksOf(span, width, 70)
   const height = lines.length * ROW_PX
-  const seen = new Set(lines.flatMap(line => piecesOf(line, span, 200, now).map(({ outcome }) => outcome)))
+  const seen = new Set(lines.flatMap(line => segmentsOf(line, span, 200, now).map(({ outcome }) => outcome)))
   return (
     <div class="around">
       <ul class="names">
@@ -43,12 +43,12 @@ export function AroundNow({
               title={line.name}
             >
               {line.name}
-              <span class="unseen">: {storyOf(line, now)}</span>
+              <span class="unseen">: {rowSummary(line, now)}</span>
             </a>
           </li>
         ))}
       </ul>
-      <div class="score" ref={place}>
+      <div class="score" ref={containerRef}>
         {width > 0 && (
           <svg width={width} height={height + 26} aria-hidden="true">
             {ticks.map(at => (
@@ -65,8 +65,8 @@ export function AroundNow({
               const y = i * ROW_PX + ROW_PX / 2
               return (
                 <g key={line.key}>
-                  {piecesOf(line, span, Math.max(10, Math.floor(width / SLOT_PX)), now).map(piece => (
-                    <PieceOf key={`${piece.outcome} ${piece.from}`} piece={piece} y={y} width={width} />
+                  {segmentsOf(line, span, Math.max(10, Math.floor(width / SLOT_PX)), now).map(piece => (
+                    <SegmentShape key={`${piece.outcome} ${piece.from}`} piece={piece} y={y} width={width} />
                   ))}
                 </g>
               )
@@ -83,9 +83,9 @@ export function AroundNow({
   )
 }
 
-function PieceOf({ piece, y, width }: { piece: Piece; y: number; width: number }): JSX.Element {
+function SegmentShape({ piece, y, width }: { piece: Segment; y: number; width: number }): JSX.Element {
   const { from, to, outcome, count, isOpen = false } = piece
-  if (isOpen) return <OpenPiece piece={piece} y={y} width={width} />
+  if (isOpen) return <OpenSegment piece={piece} y={y} width={width} />
   if (from === to)
     return (
       <Shape
@@ -106,7 +106,7 @@ function PieceOf({ piece, y, width }: { piece: Piece; y: number; width: number }
  * Draws an unfinished run as a bar that extends to now. The bar is thick if the run is running and thin if it is
  * waiting.
  */
-function OpenPiece({ piece, y, width }: { piece: Piece; y: number; width: number }): JSX.Element {
+function OpenSegment({ piece, y, width }: { piece: Segment; y: number; width: number }): JSX.Element {
   const { from, to, outcome } = piece
   const [x, high] = [Math.max(5, from * width), outcome === 'running' ? 6 : 1.6]
   return (
@@ -124,11 +124,13 @@ function OpenPiece({ piece, y, width }: { piece: Piece; y: number; width: number
   )
 }
 
-function storyOf({ runs, next, worst }: Line, now: number): string {
+function rowSummary({ runs, next, worst }: TimelineRow, now: number): string {
   const past =
-    runs.length === 0 ? 'no runs' : `${counted(runs.length, 'run')}, worst outcome: ${OUTCOME_WORDS[worst]}`
+    runs.length === 0
+      ? 'no runs'
+      : `${pluralize(runs.length, 'run')}, worst outcome: ${OUTCOME_LABELS[worst]}`
   const [first] = next
-  return first === undefined ? past : `${past}; next ${awayText(first, now)}`
+  return first === undefined ? past : `${past}; next ${relativeTimeText(first, now)}`
 }
 
 function anchorOf(x: number, width: number): 'start' | 'middle' | 'end' {

@@ -5,14 +5,14 @@ import type { AttemptView } from '../src/model/task/views.ts'
 import { Shape } from './marks.tsx'
 import { outcomeOfAttempt } from './outcomes.ts'
 import { useWidth } from './parts.tsx'
-import { padded, ticksOf, tracksOf } from './span.ts'
-import { lengthText, nodeText, secondsText } from './words.ts'
+import { assignTracks, padded, ticksOf } from './span.ts'
+import { formatDuration, nodeText, secondsText } from './words.ts'
 
 const LINE_PX = 26
 const BAR_PX = 13
-const LEFT = 84
+const MARGIN_LEFT = 84
 /** Leaves room for the last axis label. */
-const RIGHT = 12
+const MARGIN_RIGHT = 12
 
 export function Attempts({
   at,
@@ -24,14 +24,14 @@ export function Attempts({
   attempts: readonly AttemptView[]
   now: number
 }): JSX.Element {
-  const [place, width] = useWidth<HTMLDivElement>()
+  const [containerRef, width] = useWidth<HTMLDivElement>()
   const bars = attempts.flatMap(attempt =>
     attempt.startedAt === null
       ? []
       : [{ attempt, from: attempt.startedAt, to: Math.max(attempt.startedAt, attempt.endedAt ?? now) }],
   )
   const tracks = [...Map.groupBy(bars, ({ attempt }) => attempt.node)].flatMap(([node, own]) => {
-    const placed = tracksOf(own)
+    const placed = assignTracks(own)
     return Array.from({ length: Math.max(...placed) + 1 }, (_, track) => ({
       node,
       isFirst: track === 0,
@@ -42,18 +42,19 @@ export function Attempts({
   const to = Math.max(...bars.map(bar => bar.to))
   const bounds = { from, to: from + Math.max(10, (to - from) * 1.04) }
   const span = padded(bounds, bounds, 0, 10)
-  const room = Math.max(1, width - LEFT - RIGHT)
-  const xOf = (instant: number): number => LEFT + ((instant - span.from) / (span.to - span.from)) * room
+  const plotWidth = Math.max(1, width - MARGIN_LEFT - MARGIN_RIGHT)
+  const xOf = (instant: number): number =>
+    MARGIN_LEFT + ((instant - span.from) / (span.to - span.from)) * plotWidth
   const height = tracks.length * LINE_PX
   return (
-    <div ref={place} class="attempts">
+    <div ref={containerRef} class="attempts">
       {width > 0 && (
         <svg width={width} height={height + 22} aria-hidden="true">
-          {ticksOf({ from: 0, to: span.to - span.from }, room, 70).map(ms => (
+          {ticksOf({ from: 0, to: span.to - span.from }, plotWidth, 70).map(ms => (
             <g key={ms}>
               <line class="grid" x1={xOf(from + ms)} x2={xOf(from + ms)} y1={0} y2={height} />
               <text x={xOf(from + ms)} y={height + 16} text-anchor={ms === 0 ? 'start' : 'middle'}>
-                {ms === 0 ? secondsText(from) : lengthText(ms)}
+                {ms === 0 ? secondsText(from) : formatDuration(ms)}
               </text>
             </g>
           ))}

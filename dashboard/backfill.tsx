@@ -9,10 +9,10 @@ import { Dialog } from './dialog.tsx'
 import { useLoaded, useMesh } from './mesh.ts'
 import { CallButton, useNow } from './parts.tsx'
 import { hrefOf } from './place.ts'
-import { counted, dateText } from './words.ts'
+import { dateText, pluralize } from './words.ts'
 
-const ASK_MS = 5000
-const LEFT_OUT_SEEN = 3
+const REFRESH_MS = 5000
+const EXCLUSIONS_SHOWN = 3
 
 export function mayBackfill({ schedule }: TaskView): boolean {
   return schedule.kind === 'every' ? schedule.from === 'phase' && !isWhen(schedule) : schedule.kind !== 'at'
@@ -29,7 +29,7 @@ export function Backfill({ task, close }: { task: TaskView; close: () => void })
   const { value, error } = useLoaded(
     `backfill ${id} ${since} ${until}`,
     signal => calls.backfill(id, { since, until, dryRun: true, signal }),
-    ASK_MS,
+    REFRESH_MS,
   )
   const plan = error === undefined ? value : undefined
   return (
@@ -54,7 +54,7 @@ export function Backfill({ task, close }: { task: TaskView; close: () => void })
         <p class={error === undefined ? 'soft' : 'bad'} role="status">
           {error?.message ?? (plan === undefined ? '' : planText(plan, now))}
         </p>
-        {plan?.leftOut?.slice(0, LEFT_OUT_SEEN).map(({ at, why }) => (
+        {plan?.leftOut?.slice(0, EXCLUSIONS_SHOWN).map(({ at, why }) => (
           <p key={at} class="soft">
             No run at {dateText(at, now)}: {why}.
           </p>
@@ -92,5 +92,5 @@ function planText({ instants }: BackfillView, now: number): string {
   const before = instants.length - fresh.length
   const when = first === last ? '' : ` to ${dateText(last.at, now)}`
   const others = before === 0 ? '' : ` ${before} from an earlier backfill will not run again.`
-  return `${counted(fresh.length, 'occurrence')} would run: ${dateText(first.at, now)}${when}.${others}`
+  return `${pluralize(fresh.length, 'occurrence')} would run: ${dateText(first.at, now)}${when}.${others}`
 }

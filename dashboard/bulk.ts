@@ -2,9 +2,9 @@
 
 import { errorOf } from './mesh.ts'
 
-const AT_ONCE = 8
+const CONCURRENCY = 8
 
-export interface Outcomes {
+export interface BulkResult {
   readonly done: number
   readonly refused: number
   /** The message of the first failure. */
@@ -14,8 +14,8 @@ export interface Outcomes {
 export async function callEach(
   ids: readonly string[],
   call: (id: string) => Promise<unknown>,
-  moved: (count: number) => void = () => {},
-): Promise<Outcomes> {
+  onProgress: (count: number) => void = () => {},
+): Promise<BulkResult> {
   let [next, done, refused] = [0, 0, 0]
   let why: string | undefined
   const work = async (): Promise<void> => {
@@ -28,9 +28,9 @@ export async function callEach(
         refused++
         why ??= errorOf(error).message
       }
-      moved(done + refused)
+      onProgress(done + refused)
     }
   }
-  await Promise.all(Array.from({ length: Math.min(AT_ONCE, ids.length) }, work))
+  await Promise.all(Array.from({ length: Math.min(CONCURRENCY, ids.length) }, work))
   return { done, refused, why }
 }

@@ -1,31 +1,31 @@
 /** Caches the mesh's calendars, which the dashboard needs to compute occurrences in the browser. */
 
 import type { HttpClient } from '../src/http/client.ts'
-import { byName, type CalendarsByName } from '../src/model/task/schedule/calendars/calendar.ts'
-import { foreseenRecurrence, type Recurrence } from '../src/model/task/schedule/recurrence.ts'
+import { type CalendarsByName, indexCalendars } from '../src/model/task/schedule/calendars/calendar.ts'
+import { forecastRecurrence, type Recurrence } from '../src/model/task/schedule/recurrence.ts'
 import { calendarsOf, type RecurringSchedule } from '../src/model/task/schedule/schedule.ts'
 import type { TaskView } from '../src/model/task/views.ts'
 
 /** Lets consecutive pages of tasks share one calendar request. */
-const FRESH_MS = 3000
+const CACHE_TTL_MS = 3000
 
 export let calendars: CalendarsByName = new Map()
-let askedAt = 0
+let fetchedAt = 0
 
 /** Refreshes the cache if any of the tasks uses a calendar. Always refreshes if `tasks` is omitted. */
-export async function learnCalendars(
+export async function refreshCalendars(
   calls: Pick<HttpClient, 'calendars'>,
   tasks?: ReadonlyArray<TaskView | null>,
 ): Promise<void> {
   const isNeeded = tasks?.some(task => task !== null && calendarsOf(task.schedule).length > 0) ?? true
-  if (!isNeeded || (tasks !== undefined && Date.now() - askedAt < FRESH_MS)) return
+  if (!isNeeded || (tasks !== undefined && Date.now() - fetchedAt < CACHE_TTL_MS)) return
   // On failure, tasks are still shown with the next occurrence that the node reports. Earlier versions have no calendar
   // API.
-  calendars = await calls.calendars.list().then(byName, () => calendars)
-  askedAt = Date.now()
+  calendars = await calls.calendars.list().then(indexCalendars, () => calendars)
+  fetchedAt = Date.now()
 }
 
 /** Returns the recurrence with calendars and skips applied. It has no occurrences while a calendar is missing. */
-export function instantsOf(schedule: RecurringSchedule, id: string): Recurrence {
-  return foreseenRecurrence(schedule, id, calendars)
+export function effectiveRecurrence(schedule: RecurringSchedule, id: string): Recurrence {
+  return forecastRecurrence(schedule, id, calendars)
 }

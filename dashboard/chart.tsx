@@ -16,13 +16,13 @@ export interface Series {
 
 const HEIGHT = 120
 
-const WHOLE = Array.from({ length: 27 }, (_, i) => [1, 2, 5][i % 3]! * 10 ** Math.floor(i / 3))
+const INTEGER_STEPS = Array.from({ length: 27 }, (_, i) => [1, 2, 5][i % 3]! * 10 ** Math.floor(i / 3))
 const DECADES = [1, 10, 100, 1000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000]
 
-function isolated(plot: uPlot, index: number): number[] {
+function isolatedPoints(plot: uPlot, index: number): number[] {
   const values = plot.data[index] ?? []
-  const isThere = (i: number): boolean => typeof values[i] === 'number'
-  return [...values.keys()].filter(i => isThere(i) && !isThere(i - 1) && !isThere(i + 1))
+  const hasValue = (i: number): boolean => typeof values[i] === 'number'
+  return [...values.keys()].filter(i => hasValue(i) && !hasValue(i - 1) && !hasValue(i + 1))
 }
 
 export function Chart({
@@ -40,7 +40,7 @@ export function Chart({
   about: string
   isLogarithmic?: boolean
 }): JSX.Element {
-  const [place, width] = useWidth<HTMLDivElement>()
+  const [containerRef, width] = useWidth<HTMLDivElement>()
   const plot = useRef<uPlot | undefined>(undefined)
   const [pointed, setPointed] = useState<number | undefined>()
   const kind = series.map(({ label }) => label).join()
@@ -48,8 +48,8 @@ export function Chart({
   const latest = useRef({ data, series, text, width })
   latest.current = { data, series, text, width }
   useEffect(() => {
-    if (place.current === null || width === 0) return undefined
-    const element = place.current
+    if (containerRef.current === null || width === 0) return undefined
+    const element = containerRef.current
     // A canvas cannot resolve light-dark(), so read the computed colour from an element.
     const colourOf = (tone: string): string => {
       element.style.color = `var(--${tone})`
@@ -70,7 +70,7 @@ export function Chart({
         stroke: colourOf(tone),
         width: 1.7,
         // Draw a dot for each value that has no neighbours, because no line would show it.
-        points: { show: true, size: 4, fill: colourOf(tone), filter: isolated },
+        points: { show: true, size: 4, fill: colourOf(tone), filter: isolatedPoints },
         ...(isFilled ? { fill: `color-mix(in srgb, ${colourOf(tone)} 16%, transparent)` } : {}),
         value: (_: uPlot, value: number | null) => (value === null ? 'none' : latest.current.text(value)),
       }))
@@ -104,7 +104,7 @@ export function Chart({
               }),
               space: 34,
               // Use integer ticks, because run counts are never fractional.
-              incrs: WHOLE,
+              incrs: INTEGER_STEPS,
               values: (_, ticks) => ticks.map(tick => (tick === null ? '' : latest.current.text(tick))),
             },
           ],
@@ -127,13 +127,13 @@ export function Chart({
   useEffect(() => plot.current?.setData(latest.current.data), [data.flat().join()])
   return (
     <>
-      <div class="chart" ref={place} role="img" aria-label={about} />
-      <Key at={at} series={series} text={text} pointed={pointed} />
+      <div class="chart" ref={containerRef} role="img" aria-label={about} />
+      <ChartLegend at={at} series={series} text={text} pointed={pointed} />
     </>
   )
 }
 
-function Key({
+function ChartLegend({
   at,
   series,
   text,

@@ -9,7 +9,7 @@ export interface Column {
 }
 
 /** `children` are extra header cells that precede the columns. */
-export function Head({
+export function TableHead({
   columns,
   children,
 }: {

@@ -3,14 +3,14 @@
 import type { JSX } from 'preact'
 import {
   type ClockChange,
+  clockChangeEffectText,
   isAcrossChange,
   nextClockChange,
-  nightText,
 } from '../src/model/task/schedule/clock-changes.ts'
 import type { Schedule } from '../src/model/task/schedule/schedule.ts'
-import { awayText, dateText, dayText, lengthText, ZONE } from './words.ts'
+import { BROWSER_ZONE, dateText, dayText, formatDuration, relativeTimeText } from './words.ts'
 
-export function Coming({
+export function UpcomingOccurrences({
   schedule,
   instants,
   now,
@@ -19,7 +19,7 @@ export function Coming({
   instants: readonly number[]
   now: number
 }): JSX.Element {
-  const zone = schedule.kind === 'cron' ? schedule.tz : ZONE
+  const zone = schedule.kind === 'cron' ? schedule.tz : BROWSER_ZONE
   return (
     <>
       <ul class="card list">
@@ -27,20 +27,20 @@ export function Coming({
           <li key={at}>
             <span class="at">{dateText(at, now)}</span>
             {isAcrossChange(zone, instants[i - 1] ?? now, at) ? (
-              <span class="late">after a clock change, {awayText(at, now)}</span>
+              <span class="late">after a clock change, {relativeTimeText(at, now)}</span>
             ) : (
-              <span>{awayText(at, now)}</span>
+              <span>{relativeTimeText(at, now)}</span>
             )}
           </li>
         ))}
       </ul>
-      {schedule.kind === 'cron' && <Nights schedule={schedule} now={now} />}
+      {schedule.kind === 'cron' && <DstTransitions schedule={schedule} now={now} />}
     </>
   )
 }
 
 /** Explains how the next two daylight saving transitions affect the schedule. */
-function Nights({
+function DstTransitions({
   schedule,
   now,
 }: {
@@ -51,9 +51,9 @@ function Nights({
   if (first === undefined) return null
   const second = nextClockChange(schedule.tz, first.at + 1)
   const changes = second === undefined ? [first] : [first, second]
-  const told = changes.map(change => ({ change, text: nightText(schedule, change) }))
+  const effects = changes.map(change => ({ change, text: clockChangeEffectText(schedule, change) }))
   const dayOf = ({ at }: ClockChange): string => dayText(at - 1, schedule.tz)
-  if (told.every(({ text }) => text === undefined))
+  if (effects.every(({ text }) => text === undefined))
     return (
       <p class="soft small nights">
         Clocks in {schedule.tz} change on {changes.map(dayOf).join(' and ')}. This schedule has no occurrences
@@ -62,10 +62,10 @@ function Nights({
     )
   return (
     <ul class="nights">
-      {told.map(({ change, text }) => (
+      {effects.map(({ change, text }) => (
         <li key={change.at}>
           <b>
-            {dayOf(change)}: clocks in {schedule.tz} go {lengthText(Math.abs(change.byMs))}{' '}
+            {dayOf(change)}: clocks in {schedule.tz} go {formatDuration(Math.abs(change.byMs))}{' '}
             {change.byMs > 0 ? 'forward' : 'back'}
           </b>
           <br />

@@ -7,7 +7,7 @@
 import { CarillonError } from '../src/errors.ts'
 import { readJson } from '../src/lib/json.ts'
 import type { DefinitionInput } from '../src/model/task/definition.ts'
-import { exportedTask } from '../src/model/task/options/export.ts'
+import { toExportedTask } from '../src/model/task/options/export.ts'
 import type { TaskOptions } from '../src/model/task/options/options.ts'
 import { defineTask } from '../src/model/task/options/validate.ts'
 import { DEFAULT_POLICY } from '../src/model/task/policy.ts'
@@ -18,10 +18,10 @@ import type { TaskView } from '../src/model/task/views.ts'
 import { isWhen } from '../src/model/task/when.ts'
 import { calendars } from './calendars.ts'
 import { errorOf } from './mesh.ts'
-import { exactLength, ZONE } from './words.ts'
+import { BROWSER_ZONE, formatExactDuration } from './words.ts'
 
 /** The tag of tasks created in the dashboard. It shows that no application will overwrite the task at startup. */
-export const BY_HAND = 'by-hand'
+export const MANUAL_TAG = 'by-hand'
 
 export type When = 'now' | 'after' | 'at' | 'every' | 'cron' | 'rrule' | 'when'
 
@@ -37,7 +37,7 @@ const EMPTY = {
   cron: '0 9 * * 1-5',
   rrule: 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9',
   awaited: '',
-  tz: ZONE,
+  tz: BROWSER_ZONE,
   gap: 'auto',
   twice: 'auto',
   start: '',
@@ -58,7 +58,7 @@ const EMPTY = {
   guarantee: 'at-least-once',
   precision: 'normal',
   priority: '0',
-  tags: BY_HAND,
+  tags: MANUAL_TAG,
   keep: '',
 }
 
@@ -74,7 +74,8 @@ export function draftOf(task: TaskView): Draft {
   const { schedule, policy, payload } = task
   const { retry, timeoutMs, misfire, keep } = policy
   // A task with calendars but no zone uses UTC. Defaulting to the browser's zone would shift its calendar days.
-  const tz = ('tz' in schedule ? schedule.tz : undefined) ?? (calendarsOf(schedule).length > 0 ? 'UTC' : ZONE)
+  const tz =
+    ('tz' in schedule ? schedule.tz : undefined) ?? (calendarsOf(schedule).length > 0 ? 'UTC' : BROWSER_ZONE)
   const {
     start,
     end,
@@ -88,7 +89,8 @@ export function draftOf(task: TaskView): Draft {
   } = schedule.kind === 'at' ? {} : schedule
   const when = isWhen(schedule) ? 'when' : 'isRrule' in schedule ? 'rrule' : schedule.kind
   const local = (at: number | undefined): string => (at === undefined ? '' : localText(at, tz))
-  const length = (ms: number | undefined): string => (ms === undefined || ms === 0 ? '' : exactLength(ms))
+  const length = (ms: number | undefined): string =>
+    ms === undefined || ms === 0 ? '' : formatExactDuration(ms)
   return {
     ...EMPTY,
     id: task.id,
@@ -98,7 +100,7 @@ export function draftOf(task: TaskView): Draft {
     tz,
     ...(schedule.kind === 'at' ? { at: local(schedule.at) } : {}),
     ...(schedule.kind === 'every' && when !== 'when'
-      ? { every: exactLength(schedule.everyMs), from: schedule.from }
+      ? { every: formatExactDuration(schedule.everyMs), from: schedule.from }
       : {}),
     ...(schedule.kind === 'cron' ? { [when]: schedule.pattern } : {}),
     ...(schedule.kind === 'cron' ? { gap: schedule.dst.gap, twice: schedule.dst.overlap } : {}),
@@ -110,8 +112,8 @@ export function draftOf(task: TaskView): Draft {
     jitter: autoJitter === undefined ? length(jitterMs) : 'auto',
     attempts: String(retry.max),
     retryKind: retry.kind,
-    retryBase: exactLength(retry.baseMs),
-    retryMaxDelay: exactLength(retry.maxDelayMs),
+    retryBase: formatExactDuration(retry.baseMs),
+    retryMaxDelay: formatExactDuration(retry.maxDelayMs),
     timeout: length(timeoutMs),
     misfire: misfire.kind,
     overlap: policy.overlap,
@@ -123,7 +125,7 @@ export function draftOf(task: TaskView): Draft {
   }
 }
 
-const TIMES: readonly Field[] =
+const TIME_FIELDS: readonly Field[] =
   'when after at every from cron rrule awaited tz gap twice start end max jitter first except only otherwise'.split(
     ' ',
   ) as Field[]
@@ -132,35 +134,37 @@ const TIME_OPTIONS =
   'after at every from anchor cron rrule when tz dst start end max jitter first except only otherwise'.split(
     ' ',
   )
-const RETRIES: readonly Field[] = ['attempts', 'retryKind', 'retryBase', 'retryMaxDelay']
+const RETRY_FIELDS: readonly Field[] = ['attempts', 'retryKind', 'retryBase', 'retryMaxDelay']
 
 /** Throws INVALID if the payload is not JSON. `validateDraft` checks everything else. */
 export function optionsOf(draft: Draft, task?: TaskView): TaskOptions {
   const before = task === undefined ? EMPTY : draftOf(task)
-  const isNew = (...fields: readonly Field[]): boolean => fields.some(field => draft[field] !== before[field])
-  const changed = (field: Field, value: () => unknown): object => (isNew(field) ? { [field]: value() } : {})
-  const known = Object.entries(task === undefined ? {} : knownOptions(task))
+  const isEdited = (...fields: readonly Field[]): boolean =>
+    fields.some(field => draft[field] !== before[field])
+  const changed = (field: Field, value: () => unknown): object =>
+    isEdited(field) ? { [field]: value() } : {}
+  const known = Object.entries(task === undefined ? {} : currentOptions(task))
   const times = Object.fromEntries(
     known.filter(([option]) => TIME_OPTIONS.includes(option)),
   ) as Partial<TaskOptions>
   const rest = Object.fromEntries(
     known.filter(([option]) => !TIME_OPTIONS.includes(option)),
   ) as Partial<TaskOptions>
-  const hasTimes = task !== undefined && !isNew(...TIMES)
-  return given({
+  const hasTimes = task !== undefined && !isEdited(...TIME_FIELDS)
+  return omitUndefined({
     ...rest,
-    id: some(draft.id),
+    id: trimmedOrUndefined(draft.id),
     name: draft.name.trim(),
     ...(hasTimes ? times : timesOf(draft, draft.every === before.every ? times.anchor : undefined)),
-    ...changed('payload', () => payloadOf(draft.payload)),
-    ...(isNew('guarantee', ...RETRIES) ? { retry: retryOf(draft) } : {}),
-    ...changed('timeout', () => some(draft.timeout)),
+    ...changed('payload', () => parsePayload(draft.payload)),
+    ...(isEdited('guarantee', ...RETRY_FIELDS) ? { retry: retryOf(draft) } : {}),
+    ...changed('timeout', () => trimmedOrUndefined(draft.timeout)),
     ...changed('misfire', () => draft.misfire),
     ...changed('guarantee', () => draft.guarantee),
     ...changed('precision', () => draft.precision),
     ...changed('priority', () => numberOf(draft.priority) ?? 0),
-    ...changed('keep', () => some(draft.keep)),
-    ...(isNew('overlap', 'when') ? { overlap: draft.overlap } : {}),
+    ...changed('keep', () => trimmedOrUndefined(draft.keep)),
+    ...(isEdited('overlap', 'when') ? { overlap: draft.overlap } : {}),
     ...(isRecurring(draft) || draft.when === 'when' ? {} : { overlap: undefined }),
     ...(draft.when === 'when' ? { misfire: undefined } : {}),
     tags: draft.tags.split(',').flatMap(tag => tag.trim() || []),
@@ -168,9 +172,9 @@ export function optionsOf(draft: Draft, task?: TaskView): TaskOptions {
 }
 
 /** Returns the options that reschedule the task without changing it. */
-export function knownOptions(task: TaskView): TaskOptions {
+export function currentOptions(task: TaskView): TaskOptions {
   // With `keyTtl`, the update would be ignored as a duplicate. The node preserves the occurrence count itself.
-  const { keyTtl: _, occurrences: _fired, paused: _paused, ...options } = exportedTask(task)
+  const { keyTtl: _, occurrences: _fired, paused: _paused, ...options } = toExportedTask(task)
   return options
 }
 
@@ -180,24 +184,24 @@ export function isRecurring({ when }: Draft): boolean {
 
 function timesOf(draft: Draft, anchor: TaskOptions['anchor']): object {
   const { when, after, at, every, cron, gap, twice, start, end, max, jitter } = draft
-  const tz = some(draft.tz)
+  const tz = trimmedOrUndefined(draft.tz)
   if (when === 'now') return {}
   if (when === 'after') return { after: after.trim() }
   if (when === 'at') return { at, tz }
   if (when === 'when')
     return { when: { all: draft.awaited.split(/[\s,]+/).filter(Boolean) }, max: numberOf(max) }
-  const except = some(draft.except)
+  const except = trimmedOrUndefined(draft.except)
     ?.split(/[\s,]+/)
     .filter(Boolean)
-  const only = some(draft.only)
+  const only = trimmedOrUndefined(draft.only)
   const hasCalendars = (except ?? only) !== undefined
   const limits = {
     ...{
-      start: some(start),
-      end: some(end),
+      start: trimmedOrUndefined(start),
+      end: trimmedOrUndefined(end),
       max: numberOf(max),
-      jitter: some(jitter),
-      first: some(draft.first),
+      jitter: trimmedOrUndefined(jitter),
+      first: trimmedOrUndefined(draft.first),
     },
     ...(hasCalendars && { except, only, otherwise: draft.otherwise }),
   }
@@ -211,26 +215,26 @@ function timesOf(draft: Draft, anchor: TaskOptions['anchor']): object {
 /** At-most-once tasks accept only `retry: false`. */
 function retryOf({ guarantee, attempts, retryKind, retryBase, retryMaxDelay }: Draft): unknown {
   if (guarantee === 'at-most-once' || attempts.trim() === '1') return false
-  return given({
+  return omitUndefined({
     max: numberOf(attempts),
     kind: retryKind,
-    base: some(retryBase),
-    maxDelay: some(retryMaxDelay),
+    base: trimmedOrUndefined(retryBase),
+    maxDelay: trimmedOrUndefined(retryMaxDelay),
   })
 }
 
 /** Non-numeric text is returned unchanged, so that the validation error can quote it. */
 function numberOf(text: string): number | string | undefined {
-  const written = some(text)
+  const written = trimmedOrUndefined(text)
   return written === undefined || Number.isNaN(Number(written)) ? written : Number(written)
 }
 
-function some(text: string): string | undefined {
+function trimmedOrUndefined(text: string): string | undefined {
   return text.trim() === '' ? undefined : text.trim()
 }
 
 /** Throws INVALID for malformed JSON and for numbers that would lose precision. */
-export function payloadOf(text: string, field = 'payload'): unknown {
+export function parsePayload(text: string, field = 'payload'): unknown {
   if (text.trim() === '') return undefined
   try {
     return readJson(text, field)
@@ -242,21 +246,26 @@ export function payloadOf(text: string, field = 'payload'): unknown {
   }
 }
 
-function given(options: object): object {
+function omitUndefined(options: object): object {
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined))
 }
 
-export interface Checked {
+export interface DraftValidation {
   readonly options?: TaskOptions
   readonly defined?: DefinitionInput
   readonly error?: CarillonError
 }
 
 /** Validates the draft as `node.schedule()` would. An empty handler name is tolerated unless `isComplete` is set. */
-export function checked(draft: Draft, task: TaskView | undefined, now: number, isWhole = false): Checked {
+export function validateDraft(
+  draft: Draft,
+  task: TaskView | undefined,
+  now: number,
+  isComplete = false,
+): DraftValidation {
   try {
     const options = optionsOf(draft, task)
-    const defined = defineTask(isWhole || options.name !== '' ? options : { ...options, name: 'task' }, {
+    const defined = defineTask(isComplete || options.name !== '' ? options : { ...options, name: 'task' }, {
       policy: DEFAULT_POLICY,
       policyText: '',
       mintId: () => '',

@@ -9,12 +9,12 @@ import type { RunView } from '../src/model/task/views.ts'
 import type { ErrorGroup } from './error-groups.ts'
 import { Mark } from './marks.tsx'
 import { errorOf, useMesh } from './mesh.ts'
-import { OtherPayload } from './other-payload.tsx'
-import { useSay } from './parts.tsx'
+import { EditPayloadDialog } from './other-payload.tsx'
+import { useNotify } from './parts.tsx'
 import { hrefOf } from './place.ts'
-import { drivenText, redrive } from './redrive.ts'
-import { useMay } from './role.tsx'
-import { counted, dateText, numberText, shortJson } from './words.ts'
+import { redrive, redriveSummary } from './redrive.ts'
+import { useHasRole } from './role.tsx'
+import { dateText, numberText, pluralize, shortJson } from './words.ts'
 
 export function ErrorCard({
   group,
@@ -26,8 +26,8 @@ export function ErrorCard({
   driven: (runs: readonly RunView[]) => void
 }): JSX.Element {
   const { calls } = useMesh()
-  const say = useSay()
-  const may = useMay('operator')
+  const notify = useNotify()
+  const canRetry = useHasRole('operator')
   const [isBusy, setBusy] = useState(false)
   const [chosen, setChosen] = useState<ReadonlySet<string>>(new Set())
   const [isOpen, setOpen] = useState(false)
@@ -36,10 +36,10 @@ export function ErrorCard({
   const [newest] = runs
   const { name, error } = newest
   const oldest = runs.at(-1) ?? newest
-  const some = runs.filter(({ id }) => chosen.has(id))
-  const meant = some.length === 0 ? runs : some
+  const selected = runs.filter(({ id }) => chosen.has(id))
+  const targets = selected.length === 0 ? runs : selected
   const tasks = new Set(runs.map(({ task }) => task)).size
-  const pick = (id: string): void =>
+  const toggle = (id: string): void =>
     setChosen(before => {
       const next = new Set(before)
       if (!next.delete(id)) next.add(id)
@@ -49,23 +49,24 @@ export function ErrorCard({
     if (isBusy) return
     setBusy(true)
     try {
-      const outcome = await redrive(calls, meant)
-      say(drivenText(outcome), outcome.refused > 0)
+      const outcome = await redrive(calls, targets)
+      notify(redriveSummary(outcome), outcome.refused > 0)
       driven([...outcome.started, ...outcome.well])
     } catch (error) {
-      say(errorOf(error).message, true)
+      notify(errorOf(error).message, true)
     }
     setBusy(false)
   }
-  const which = some.length > 0 ? ` ${numberText(some.length)} selected` : runs.length > 1 ? ' all' : ''
+  const which =
+    selected.length > 0 ? ` ${numberText(selected.length)} selected` : runs.length > 1 ? ' all' : ''
   return (
     <li class="need">
       <Mark outcome="failed" />
       <div>
         <h3>{shortJson(error?.message ?? 'No error was recorded', 300)}</h3>
         <p>
-          {name}: {counted(runs.length, 'run')}
-          {tasks > 1 && ` of ${counted(tasks, 'task')}`},{' '}
+          {name}: {pluralize(runs.length, 'run')}
+          {tasks > 1 && ` of ${pluralize(tasks, 'task')}`},{' '}
           {runs.length > 1 && `from ${dateText(oldest.endedAt ?? 0, now)} to `}
           {dateText(newest.endedAt ?? 0, now)}
         </p>
@@ -74,18 +75,18 @@ export function ErrorCard({
         <a class="button main" href={hrefOf('tasks', newest.task, { run: newest.id })}>
           Details
         </a>
-        {may && (
+        {canRetry && (
           <button type="button" aria-busy={isBusy} onClick={() => void run()}>
             Retry{which}
           </button>
         )}
-        {may && (
+        {canRetry && (
           <button type="button" onClick={() => setEdited(true)}>
             Edit and retry
           </button>
         )}
       </div>
-      {may && runs.length > 1 && (
+      {canRetry && runs.length > 1 && (
         <details onToggle={event => setOpen(event.currentTarget.open)}>
           <summary>Select runs</summary>
           {isOpen && (
@@ -93,7 +94,7 @@ export function ErrorCard({
               {runs.map(run => (
                 <li key={run.id}>
                   <label>
-                    <input type="checkbox" checked={chosen.has(run.id)} onChange={() => pick(run.id)} />
+                    <input type="checkbox" checked={chosen.has(run.id)} onChange={() => toggle(run.id)} />
                     <span>{run.task}</span>
                     <span class="soft">{dateText(run.scheduledAt, now)}</span>
                   </label>
@@ -103,7 +104,7 @@ export function ErrorCard({
           )}
         </details>
       )}
-      {isEdited && <OtherPayload runs={meant} closed={() => setEdited(false)} driven={driven} />}
+      {isEdited && <EditPayloadDialog runs={targets} closed={() => setEdited(false)} driven={driven} />}
     </li>
   )
 }

@@ -1,14 +1,14 @@
 /** The filter controls of a list. Their values are stored in the URL. */
 
 import type { ComponentChildren, JSX } from 'preact'
-import { hrefOf, type Place } from './place.ts'
+import { hrefOf, type Route } from './place.ts'
 import { goTo } from './use-place.ts'
 
 /**
  * Changing the state adds a browser history entry. Text filters replace the entry, so that Back does not step through
  * keystrokes.
  */
-export function setFilter({ view, query }: Place, field: string, value: string): void {
+export function setFilter({ view, query }: Route, field: string, value: string): void {
   goTo(hrefOf(view, undefined, { ...query, [field]: value }), field !== 'state')
 }
 
@@ -20,7 +20,7 @@ export function Filters({
   children,
   behind,
 }: {
-  place: Place
+  place: Route
   /** The label of the state selector. */
   title: string
   states: readonly string[]

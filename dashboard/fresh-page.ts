@@ -6,56 +6,56 @@
 
 import { useEffect, useRef } from 'preact/hooks'
 import { useMesh } from './mesh.ts'
-import type { Place } from './place.ts'
+import type { Route } from './place.ts'
 
-const LOOK_MS = 60_000
+const CHECK_INTERVAL_MS = 60_000
 /**
  * The delay before the first check after a membership change. It doubles after each check. Nodes announce their APIs
  * within seconds.
  */
-const SOON_MS = 2000
+const FIRST_RECHECK_MS = 2000
 const IDLE_MS = 60_000
-const LOADED_FOR = 'carillon-loaded-for'
-const TOUCHES = ['pointerdown', 'keydown', 'wheel', 'touchmove'] as const
+const RELOADED_VERSION_KEY = 'carillon-loaded-for'
+const ACTIVITY_EVENTS = ['pointerdown', 'keydown', 'wheel', 'touchmove'] as const
 /** Matches the work that a reload would discard: a dialog, the task form, a selection or a focused input. */
-const AT_WORK = 'dialog, .making, .bulk, input:focus, textarea:focus'
+const UNSAVED_WORK_SELECTOR = 'dialog, .making, .bulk, input:focus, textarea:focus'
 
-export function useFreshPage({ view, id }: Place): void {
+export function useAutoReload({ view, id }: Route): void {
   const mesh = useMesh()
   const newer = useRef<string | undefined>(undefined)
-  const touchedAt = useRef(0)
+  const lastActivityAt = useRef(0)
   useEffect(() => {
     let timer: ReturnType<typeof setTimeout> | undefined
-    let pauseMs = LOOK_MS
-    const later = (ms: number): void => {
-      pauseMs = Math.min(ms, LOOK_MS)
+    let pauseMs = CHECK_INTERVAL_MS
+    const scheduleCheck = (ms: number): void => {
+      pauseMs = Math.min(ms, CHECK_INTERVAL_MS)
       clearTimeout(timer)
-      timer = setTimeout(() => void look(), pauseMs)
+      timer = setTimeout(() => void check(), pauseMs)
     }
-    const look = async (): Promise<void> => {
+    const check = async (): Promise<void> => {
       if (document.visibilityState === 'visible') {
         newer.current = await newerVersion()
-        if (performance.now() - touchedAt.current > IDLE_MS) loadAnew(newer.current)
+        if (performance.now() - lastActivityAt.current > IDLE_MS) reloadIfSafe(newer.current)
       }
-      later(2 * pauseMs)
+      scheduleCheck(2 * pauseMs)
     }
-    const touched = (): void => {
-      touchedAt.current = performance.now()
+    const onActivity = (): void => {
+      lastActivityAt.current = performance.now()
     }
-    later(LOOK_MS)
-    for (const type of TOUCHES) addEventListener(type, touched, { passive: true })
-    const deaf = mesh.listen(events => {
-      if (events.some(({ type }) => type === 'member')) later(SOON_MS)
+    scheduleCheck(CHECK_INTERVAL_MS)
+    for (const type of ACTIVITY_EVENTS) addEventListener(type, onActivity, { passive: true })
+    const unsubscribe = mesh.listen(events => {
+      if (events.some(({ type }) => type === 'member')) scheduleCheck(FIRST_RECHECK_MS)
     })
     return () => {
       clearTimeout(timer)
-      for (const type of TOUCHES) removeEventListener(type, touched)
-      deaf()
+      for (const type of ACTIVITY_EVENTS) removeEventListener(type, onActivity)
+      unsubscribe()
     }
   }, [mesh])
   useEffect(() => {
     // Check again, because the node may have stopped since the last check.
-    if (newer.current !== undefined) void newerVersion().then(loadAnew)
+    if (newer.current !== undefined) void newerVersion().then(reloadIfSafe)
   }, [view, id])
 }
 
@@ -63,7 +63,7 @@ export function useFreshPage({ view, id }: Place): void {
  * The version of the loaded page, which covers its security policy. Undefined if the browser does not expose
  * Server-Timing.
  */
-const own = (
+const loadedVersion = (
   performance.getEntriesByType('navigation')[0] as PerformanceNavigationTiming | undefined
 )?.serverTiming?.find(({ name }) => name === 'page')?.description
 
@@ -72,16 +72,16 @@ async function newerVersion(): Promise<string | undefined> {
   try {
     const { ok, headers } = await fetch(location.pathname, { method: 'HEAD', cache: 'no-store' })
     const latest = /page;desc="([^"]+)"/.exec(headers.get('server-timing') ?? '')?.[1]
-    return ok && own !== undefined && latest !== own ? latest : undefined
+    return ok && loadedVersion !== undefined && latest !== loadedVersion ? latest : undefined
   } catch {
     return undefined
   }
 }
 
-function loadAnew(version: string | undefined): void {
+function reloadIfSafe(version: string | undefined): void {
   // Do not reload twice in a row for one version, because nodes behind a load balancer may serve different versions.
-  if (version === undefined || sessionStorage.getItem(LOADED_FOR) === version) return
-  if (document.querySelector(AT_WORK) !== null) return
-  sessionStorage.setItem(LOADED_FOR, version)
+  if (version === undefined || sessionStorage.getItem(RELOADED_VERSION_KEY) === version) return
+  if (document.querySelector(UNSAVED_WORK_SELECTOR) !== null) return
+  sessionStorage.setItem(RELOADED_VERSION_KEY, version)
   location.reload()
 }

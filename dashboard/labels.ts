@@ -1,16 +1,16 @@
 /** A task's display label is its ID. Crontab tasks have hashed IDs, so they show their command instead. */
 
-import { commandOf, isNamed } from '../src/model/task/task-label.ts'
+import { commandOf, isUserSuppliedId } from '../src/model/task/task-label.ts'
 import type { TaskView } from '../src/model/task/views.ts'
 import { shortJson } from './words.ts'
 
 const LENGTH_MAX = 120
 
-export function isOfCrontab(id: string): boolean {
+export function isCrontabTask(id: string): boolean {
   return id.startsWith('crontab:') || id.startsWith('reboot:')
 }
 
 export function labelOf({ id, payload }: Pick<TaskView, 'id' | 'payload'>): string {
-  const command = isNamed(id) ? '' : commandOf(payload)
+  const command = isUserSuppliedId(id) ? '' : commandOf(payload)
   return command === '' ? id : shortJson(command, LENGTH_MAX)
 }

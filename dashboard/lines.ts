@@ -6,23 +6,23 @@
 
 import type { TaskView } from '../src/model/task/views.ts'
 import { isWhen } from '../src/model/task/when.ts'
-import { instantsOf } from './calendars.ts'
+import { effectiveRecurrence } from './calendars.ts'
 import { labelOf } from './labels.ts'
-import { OUTCOMES, type Outcome, outcomeOf, type SeenRun, worstOf } from './outcomes.ts'
+import { type DisplayedRun, OUTCOMES, type Outcome, outcomeOf, worstOf } from './outcomes.ts'
 import type { Span } from './span.ts'
 
-export interface Line {
+export interface TimelineRow {
   readonly key: string
   /** The task ID, if the row is for a recurring task. */
   readonly task: string | undefined
   readonly name: string
-  readonly runs: readonly SeenRun[]
+  readonly runs: readonly DisplayedRun[]
   readonly next: readonly number[]
   readonly worst: Outcome
 }
 
 /** A single marker, or a bar if consecutive slots have the same outcome. */
-export interface Piece {
+export interface Segment {
   /** `from` and `to` are the centres of the first and last slot, as fractions of the time span. */
   readonly from: number
   readonly to: number
@@ -36,18 +36,18 @@ export interface Piece {
 const BAR_SLOTS = 4
 
 /** The maximum number of occurrences per task. More would be less than a pixel apart. */
-const NEXT_MAX = 2000
+const OCCURRENCES_MAX = 2000
 
 /** Returns a task's occurrences from its stored `nextAt` up to `until`. */
-export function nextInstants(
+export function nextOccurrences(
   { id, nextAt, schedule, state }: TaskView,
   until: number,
-  max = NEXT_MAX,
+  max = OCCURRENCES_MAX,
 ): number[] {
   if (nextAt === null || state === 'paused' || isWhen(schedule)) return []
   const instants = nextAt <= until ? [nextAt] : []
   if (schedule.kind === 'at' || (schedule.kind === 'every' && schedule.from === 'completion')) return instants
-  const recurrence = instantsOf(schedule, id)
+  const recurrence = effectiveRecurrence(schedule, id)
   let at: number | undefined = nextAt
   while (instants.length < max) {
     at = recurrence.next(at)
@@ -58,16 +58,23 @@ export function nextInstants(
 }
 
 /** Returns the rows with problems first, and then the others by next occurrence. */
-export function linesOf(tasks: readonly TaskView[], runs: Iterable<SeenRun>, span: Span): Line[] {
+export function timelineRows(
+  tasks: readonly TaskView[],
+  runs: Iterable<DisplayedRun>,
+  span: Span,
+): TimelineRow[] {
   const byTask = new Map(tasks.map(task => [task.id, task]))
-  const lines = new Map<string, { task: string | undefined; name: string; runs: SeenRun[]; next: number[] }>()
-  const lineOf = (id: string, name: string): { runs: SeenRun[]; next: number[] } => {
+  const lines = new Map<
+    string,
+    { task: string | undefined; name: string; runs: DisplayedRun[]; next: number[] }
+  >()
+  const lineOf = (id: string, name: string): { runs: DisplayedRun[]; next: number[] } => {
     const task = byTask.get(id)
-    const isOwn = task !== undefined && task.schedule.kind !== 'at'
-    const key = isOwn ? `task ${id}` : `handler ${name}`
+    const hasOwnRow = task !== undefined && task.schedule.kind !== 'at'
+    const key = hasOwnRow ? `task ${id}` : `handler ${name}`
     let line = lines.get(key)
     if (line === undefined) {
-      line = { task: isOwn ? id : undefined, name: isOwn ? labelOf(task) : name, runs: [], next: [] }
+      line = { task: hasOwnRow ? id : undefined, name: hasOwnRow ? labelOf(task) : name, runs: [], next: [] }
       lines.set(key, line)
     }
     return line
@@ -79,7 +86,7 @@ export function linesOf(tasks: readonly TaskView[], runs: Iterable<SeenRun>, spa
     lineOf(run.task, run.name).runs.push(run)
   }
   for (const task of tasks) {
-    const next = nextInstants(task, span.to)
+    const next = nextOccurrences(task, span.to)
     const open = task.open.filter(run => !seen.has(run.id))
     if (next.length === 0 && open.length === 0) continue
     const line = lineOf(task.id, task.name)
@@ -104,7 +111,7 @@ function rankOf(outcome: Outcome): number {
   return Math.max(0, OUTCOMES.indexOf(outcome) - OUTCOMES.indexOf('running'))
 }
 
-export function piecesOf(line: Line, span: Span, slots: number, now: number): Piece[] {
+export function segmentsOf(line: TimelineRow, span: Span, slots: number, now: number): Segment[] {
   const found = new Map<number, Outcome[]>()
   const add = (at: number, outcome: Outcome): void => {
     const slot = Math.floor(((at - span.from) / (span.to - span.from)) * slots)
@@ -113,7 +120,7 @@ export function piecesOf(line: Line, span: Span, slots: number, now: number): Pi
     if (there === undefined) found.set(slot, [outcome])
     else there.push(outcome)
   }
-  const open = new Map<Outcome, SeenRun[]>()
+  const open = new Map<Outcome, DisplayedRun[]>()
   for (const run of line.runs) {
     const outcome = outcomeOf(run)
     if (run.endedAt !== null) add(run.scheduledAt, outcome)
@@ -121,10 +128,10 @@ export function piecesOf(line: Line, span: Span, slots: number, now: number): Pi
   }
   for (const at of line.next) add(at, 'next')
   // Unfinished runs may predate the span. Draw one segment per outcome, from its oldest run to now.
-  const placeOf = (at: number): number => Math.max(0, (at - span.from) / (span.to - span.from))
-  const pieces = [...open].map(([outcome, runs]): Piece => {
-    const from = placeOf(Math.min(now, ...runs.map(({ scheduledAt }) => scheduledAt)))
-    return { from, to: placeOf(now), outcome, count: runs.length, isOpen: true }
+  const positionOf = (at: number): number => Math.max(0, (at - span.from) / (span.to - span.from))
+  const segments = [...open].map(([outcome, runs]): Segment => {
+    const from = positionOf(Math.min(now, ...runs.map(({ scheduledAt }) => scheduledAt)))
+    return { from, to: positionOf(now), outcome, count: runs.length, isOpen: true }
   })
   let row: Array<{ slot: number; outcome: Outcome; count: number }> = []
   const end = (): void => {
@@ -133,10 +140,10 @@ export function piecesOf(line: Line, span: Span, slots: number, now: number): Pi
     if (first === undefined || last === undefined) return
     const at = (slot: number): number => (slot + 0.5) / slots
     if (row.length < BAR_SLOTS)
-      pieces.push(...row.map(({ slot, ...rest }) => ({ from: at(slot), to: at(slot), ...rest })))
+      segments.push(...row.map(({ slot, ...rest }) => ({ from: at(slot), to: at(slot), ...rest })))
     else {
       const count = row.reduce((sum, each) => sum + each.count, 0)
-      pieces.push({ from: at(first.slot), to: at(last.slot), outcome: first.outcome, count })
+      segments.push({ from: at(first.slot), to: at(last.slot), outcome: first.outcome, count })
     }
     row = []
   }
@@ -147,5 +154,5 @@ export function piecesOf(line: Line, span: Span, slots: number, now: number): Pi
     row.push({ slot, outcome, count: outcomes.length })
   }
   end()
-  return pieces
+  return segments
 }

@@ -5,30 +5,30 @@ import { useEffect, useMemo, useState } from 'preact/hooks'
 import type { StatusView } from '../src/model/task/views.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
 import { Bell } from './bell.tsx'
-import { useFreshPage } from './fresh-page.ts'
-import { errorOf, Mesh, MeshContext, useLoaded, useMesh, useSilence } from './mesh.ts'
+import { useAutoReload } from './fresh-page.ts'
+import { errorOf, Mesh, MeshContext, useDisconnectedSince, useLoaded, useMesh } from './mesh.ts'
 import { MeshPage } from './mesh-view.tsx'
-import { NextDay } from './next-day.tsx'
+import { ForecastPage } from './next-day.tsx'
 import { Overview } from './overview.tsx'
-import { Sayings } from './parts.tsx'
-import { hrefOf, type Place } from './place.ts'
-import { Signed } from './role.tsx'
+import { NotificationProvider } from './parts.tsx'
+import { hrefOf, type Route } from './place.ts'
+import { RoleProvider } from './role.tsx'
 import { Runs } from './runs.tsx'
-import { BASE, IS_IN_APP, SIGN_IN } from './served.ts'
-import { forgetToken, keepToken, tokenOfOthers, tokenOfTab } from './session.ts'
+import { BASE_URL, IS_IN_APP, SIGN_IN } from './served.ts'
+import { forgetToken, requestTokenFromTabs, storedToken, storeToken } from './session.ts'
 import { SignIn, SignInElsewhere } from './sign-in.tsx'
 import { Task } from './task.tsx'
 import { TaskForm } from './task-form.tsx'
 import { Tasks } from './tasks.tsx'
-import { goTo, usePlace } from './use-place.ts'
-import { learnNames, nodeText, secondsText, ZONE } from './words.ts'
+import { goTo, useRoute } from './use-place.ts'
+import { BROWSER_ZONE, nodeText, secondsText, setNodeNames } from './words.ts'
 
 const VIEWS: readonly {
   readonly view: string
   readonly title: string
   /** The parent view, for a view that has no navigation link of its own. */
   readonly within?: string
-  readonly show: (place: Place) => JSX.Element
+  readonly show: (place: Route) => JSX.Element
 }[] = [
   { view: '', title: 'Overview', show: () => <Overview /> },
   {
@@ -47,21 +47,21 @@ const VIEWS: readonly {
     within: 'tasks',
     show: ({ id, query }) => <TaskForm key={`${id} ${query.like}`} id={id} like={query.like} />,
   },
-  { view: 'forecast', title: 'Forecast', show: () => <NextDay /> },
+  { view: 'forecast', title: 'Forecast', show: () => <ForecastPage /> },
   { view: 'runs', title: 'Runs', show: place => <Runs place={place} /> },
   { view: 'mesh', title: 'Mesh', show: () => <MeshPage /> },
 ]
 
 /** The placeholder token that is used when the host application authenticates the user. */
-const BY_APP = ''
+const APP_SESSION_TOKEN = ''
 /** How long the sign-in form keeps waiting for a busy tab to share its token. */
 const LATE_TAB_MS = 5000
 
-function Page({ first }: { first: string | undefined }): JSX.Element {
+function App({ first }: { first: string | undefined }): JSX.Element {
   const [token, setToken] = useState(first)
   const [why, setWhy] = useState('')
   const mesh = useMemo(
-    () => (token === undefined ? undefined : new Mesh(BASE, token || undefined, IS_IN_APP)),
+    () => (token === undefined ? undefined : new Mesh(BASE_URL, token || undefined, IS_IN_APP)),
     [token],
   )
   useEffect(() => {
@@ -70,16 +70,16 @@ function Page({ first }: { first: string | undefined }): JSX.Element {
   }, [mesh])
   useEffect(() => {
     if (first !== undefined || SIGN_IN === 'app') return
-    void tokenOfOthers(LATE_TAB_MS).then(late => {
-      if (late === undefined || tokenOfTab() !== undefined) return
-      keepToken(late)
+    void requestTokenFromTabs(LATE_TAB_MS).then(late => {
+      if (late === undefined || storedToken() !== undefined) return
+      storeToken(late)
       setToken(late)
     })
   }, [first])
   if (mesh === undefined && SIGN_IN === 'app') return <SignInElsewhere />
   if (mesh === undefined) {
     const signedIn = (given: string): void => {
-      keepToken(given)
+      storeToken(given)
       setToken(given)
     }
     return <SignIn why={why} signedIn={signedIn} />
@@ -91,31 +91,31 @@ function Page({ first }: { first: string | undefined }): JSX.Element {
   }
   return (
     <MeshContext.Provider value={mesh}>
-      <Signed>
-        <Sayings>
-          <Frame signOut={signOut} />
-        </Sayings>
-      </Signed>
+      <RoleProvider>
+        <NotificationProvider>
+          <Layout signOut={signOut} />
+        </NotificationProvider>
+      </RoleProvider>
     </MeshContext.Provider>
   )
 }
 
-function Frame({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
-  const place = usePlace()
+function Layout({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
+  const place = useRoute()
   const current = VIEWS.find(({ view }) => view === place.view) ?? VIEWS[0]
-  const silentSince = useSilence()
+  const silentSince = useDisconnectedSince()
   const mesh = useMesh()
-  const isOfMembers = ({ type }: MeshEvent): boolean => type === 'member'
-  const { value: status } = useLoaded('names', signal => mesh.calls.status({ signal }), 60_000, isOfMembers)
-  learnNames(status?.mesh?.stores)
-  useFreshPage(place)
+  const isMemberEvent = ({ type }: MeshEvent): boolean => type === 'member'
+  const { value: status } = useLoaded('names', signal => mesh.calls.status({ signal }), 60_000, isMemberEvent)
+  setNodeNames(status?.mesh?.stores)
+  useAutoReload(place)
   useEffect(() => {
     document.title = `${place.id ?? current?.title}, Carillon`
   }, [place.id, current])
   useEffect(() => scrollTo(0, 0), [place.view, place.id])
   useEffect(() => {
-    addEventListener('keydown', search)
-    return () => removeEventListener('keydown', search)
+    addEventListener('keydown', onSearchShortcut)
+    return () => removeEventListener('keydown', onSearchShortcut)
   }, [])
   return (
     <>
@@ -138,7 +138,7 @@ function Frame({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
           ))}
         </nav>
         <Connection signOut={signOut} />
-        <span class="zone">Times in {ZONE}</span>
+        <span class="zone">Times in {BROWSER_ZONE}</span>
         {SIGN_IN !== 'app' && (
           <button type="button" class="quiet" onClick={() => signOut()}>
             Sign out
@@ -159,10 +159,10 @@ function Frame({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
 }
 
 /** The `/` key focuses the task search from any view. */
-function search(event: KeyboardEvent): void {
-  const isWriting =
+function onSearchShortcut(event: KeyboardEvent): void {
+  const isTyping =
     event.target instanceof Element && event.target.closest('input, textarea, select, dialog') !== null
-  if (event.key !== '/' || isWriting || event.ctrlKey || event.metaKey || event.altKey) return
+  if (event.key !== '/' || isTyping || event.ctrlKey || event.metaKey || event.altKey) return
   event.preventDefault()
   const field = document.getElementById('find')
   if (field !== null) return field.focus()
@@ -173,20 +173,20 @@ function search(event: KeyboardEvent): void {
 
 function Connection({ signOut }: { signOut: (why: string) => void }): JSX.Element {
   const mesh = useMesh()
-  const silentSince = useSilence()
+  const silentSince = useDisconnectedSince()
   const { error } = useLoaded('connection', signal => mesh.calls.caller({ signal }), 5000)
   // The key includes the URL, so the node's name is reloaded within seconds of a failover.
   const { value: status } = useLoaded(`node ${mesh.url}`, signal => mesh.calls.status({ signal }), 60_000)
-  const isOut = error?.code === 'UNAUTHORIZED'
+  const isUnauthorized = error?.code === 'UNAUTHORIZED'
   useEffect(() => {
-    if (!isOut) return undefined
+    if (!isUnauthorized) return undefined
     // The token may be valid only on the original node, so wait for that node to return.
-    if (mesh.url !== BASE) return mesh.stayAtOrigin()
+    if (mesh.url !== BASE_URL) return mesh.stayAtOrigin()
     // Delay the sign-out, because a node that has just lost its peers may not know the token yet.
     const timer = setTimeout(() => signOut('The token is no longer valid. Sign in again.'), 6000)
     return () => clearTimeout(timer)
-  }, [isOut])
-  if (silentSince !== undefined || isOut) {
+  }, [isUnauthorized])
+  if (silentSince !== undefined || isUnauthorized) {
     return (
       <span class="live off" role="status">
         disconnected, retrying
@@ -194,12 +194,12 @@ function Connection({ signOut }: { signOut: (why: string) => void }): JSX.Elemen
     )
   }
   const node = status === undefined ? undefined : nodeOf(status)
-  const isElsewhere = mesh.url !== BASE
+  const isFailedOver = mesh.url !== BASE_URL
   return (
     <span class="live" role="status">
       {node === undefined ? 'connecting' : 'connected to '}
-      {isElsewhere ? <a href={`${mesh.url}/${location.hash}`}>{node}</a> : node}
-      {isElsewhere && node !== undefined && ' (failover)'}
+      {isFailedOver ? <a href={`${mesh.url}/${location.hash}`}>{node}</a> : node}
+      {isFailedOver && node !== undefined && ' (failover)'}
     </span>
   )
 }
@@ -213,18 +213,19 @@ function nodeOf({ mesh, store, name }: StatusView): string {
  * Returns undefined if the host application rejects the user. Other errors are left to the views, which show them and
  * retry.
  */
-function byApp(): Promise<string | undefined> {
-  return new Mesh(BASE, undefined).calls.caller().then(
-    () => BY_APP,
-    error => (errorOf(error).code === 'UNAUTHORIZED' ? undefined : BY_APP),
+function authenticateViaApp(): Promise<string | undefined> {
+  return new Mesh(BASE_URL, undefined).calls.caller().then(
+    () => APP_SESSION_TOKEN,
+    error => (errorOf(error).code === 'UNAUTHORIZED' ? undefined : APP_SESSION_TOKEN),
   )
 }
 
 const root = document.getElementById('page')
 if (root !== null) {
-  const first = SIGN_IN === 'app' ? await byApp() : (tokenOfTab() ?? (await tokenOfOthers()))
-  if (first) keepToken(first)
+  const first =
+    SIGN_IN === 'app' ? await authenticateViaApp() : (storedToken() ?? (await requestTokenFromTabs()))
+  if (first) storeToken(first)
   root.replaceChildren()
-  render(<Page first={first} />, root)
+  render(<App first={first} />, root)
   document.documentElement.dataset.ready = ''
 }

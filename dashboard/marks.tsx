@@ -1,7 +1,7 @@
 /** The icons for run outcomes, used in legends, text and timelines. */
 
 import type { JSX } from 'preact'
-import { OUTCOME_WORDS, type Outcome } from './outcomes.ts'
+import { OUTCOME_LABELS, type Outcome } from './outcomes.ts'
 
 /** `size` is half the icon's width. */
 export function Shape({
@@ -85,7 +85,7 @@ export function Shape({
 /** An outcome icon with its label. Without `isNamed`, the label is available only to screen readers. */
 export function Mark({
   outcome,
-  word = OUTCOME_WORDS[outcome],
+  word = OUTCOME_LABELS[outcome],
   isNamed = false,
 }: {
   outcome: Outcome

@@ -3,37 +3,42 @@
  * node are not a separate issue.
  */
 
-import { UNHEARD } from '../src/model/task/freeze.ts'
+import { FREEZE_UNKNOWN_CODE } from '../src/model/task/freeze.ts'
 import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
-import type { Need } from './needs.ts'
-import { counted, lengthText, MEMBER_STATES, nodeText, numberText, sentence } from './words.ts'
+import type { Issue } from './needs.ts'
+import { formatDuration, MEMBER_STATES, nodeText, numberText, pluralize, sentence } from './words.ts'
 
 /** Each node starts tasks by its own clock, so users notice a skew of this size. */
 const SKEW_MS = 500
 /** The tolerance for the browser's clock is larger, because the measurement includes request latency. */
 const BROWSER_SKEW_MS = 10_000
 
-export function meshNeeds({ mesh, now: nodeNow }: StatusView, ring: RingView | null, now: number): Need[] {
-  const needs =
+export function meshIssues({ mesh, now: nodeNow }: StatusView, ring: RingView | null, now: number): Issue[] {
+  const issues =
     mesh === null || mesh.quorum === null
       ? []
-      : [...stops(mesh), ...takenOver(mesh), ...away(mesh, ring), ...clocks(mesh)]
+      : [
+          ...availabilityIssues(mesh),
+          ...takeoverIssues(mesh),
+          ...replicaIssues(mesh, ring),
+          ...clockIssues(mesh),
+        ]
   const offMs = nodeNow - now
   if (Math.abs(offMs) > BROWSER_SKEW_MS)
-    needs.push({
+    issues.push({
       key: 'clock here',
       isBad: false,
-      title: `This browser's clock is ${lengthText(Math.abs(offMs))} ${offMs > 0 ? 'behind' : 'ahead of'} the node's clock`,
+      title: `This browser's clock is ${formatDuration(Math.abs(offMs))} ${offMs > 0 ? 'behind' : 'ahead of'} the node's clock`,
       reason: 'Relative times on the dashboard are off by that amount. Correct the wrong clock.',
     })
-  return needs
+  return issues
 }
 
-function stops({ ready, missing, ranges, refusals }: MeshView): Need[] {
-  const needs: Need[] = []
+function availabilityIssues({ ready, missing, ranges, refusals }: MeshView): Issue[] {
+  const issues: Issue[] = []
   const see = { view: 'mesh' }
   if (ready === false)
-    needs.push({
+    issues.push({
       key: 'ready',
       isBad: true,
       title: 'The mesh is not ready on this node',
@@ -41,25 +46,25 @@ function stops({ ready, missing, ranges, refusals }: MeshView): Need[] {
       see,
     })
   else if (ranges.belowQuorum > 0)
-    needs.push({
+    issues.push({
       key: 'quorum',
       isBad: true,
-      title: `Tasks in ${counted(ranges.belowQuorum, 'range')} cannot be changed`,
+      title: `Tasks in ${pluralize(ranges.belowQuorum, 'range')} cannot be changed`,
       reason: 'Too few replicas are reachable. Restart the missing nodes.',
       see,
     })
   for (const { code, line } of refusals)
-    needs.push({
+    issues.push({
       key: line,
-      isBad: code === UNHEARD,
-      title: `${code === UNHEARD ? 'A node cannot start runs' : 'A node was rejected'}: ${code}`,
+      isBad: code === FREEZE_UNKNOWN_CODE,
+      title: `${code === FREEZE_UNKNOWN_CODE ? 'A node cannot start runs' : 'A node was rejected'}: ${code}`,
       reason: `${sentence(line)} See the error reference for this code.`,
       see,
     })
-  return needs
+  return issues
 }
 
-function takenOver({ stores }: MeshView): Need[] {
+function takeoverIssues({ stores }: MeshView): Issue[] {
   return stores
     .filter(({ told }) => told?.isStandIn === true)
     .map(({ node, store }) => ({
@@ -71,7 +76,7 @@ function takenOver({ stores }: MeshView): Need[] {
     }))
 }
 
-function away({ stores, ranges }: MeshView, ring: RingView | null): Need[] {
+function replicaIssues({ stores, ranges }: MeshView, ring: RingView | null): Issue[] {
   const missing = stores.filter(({ state }) => state !== 'live')
   if (missing.length === 0) {
     if (ranges.belowReplicas === 0 || ranges.copying > 0) return []
@@ -79,7 +84,7 @@ function away({ stores, ranges }: MeshView, ring: RingView | null): Need[] {
       {
         key: 'copies',
         isBad: false,
-        title: `${counted(ranges.belowReplicas, 'range')} of ${numberText(ranges.of)} ${ranges.belowReplicas === 1 ? 'has' : 'have'} too few replicas`,
+        title: `${pluralize(ranges.belowReplicas, 'range')} of ${numberText(ranges.of)} ${ranges.belowReplicas === 1 ? 'has' : 'have'} too few replicas`,
         reason:
           'All nodes are reachable, but no data is being transferred. Add a node, or check the disks of the existing nodes.',
         see: { view: 'mesh' },
@@ -89,7 +94,7 @@ function away({ stores, ranges }: MeshView, ring: RingView | null): Need[] {
   return missing.map(({ node, store, state }) => {
     const kept = ring?.nodes.find(each => each.node === node)?.kept ?? 0
     const copies =
-      kept === 0 ? '' : `, and ${counted(kept, 'range')} ${kept === 1 ? 'has' : 'have'} one replica fewer`
+      kept === 0 ? '' : `, and ${pluralize(kept, 'range')} ${kept === 1 ? 'has' : 'have'} one replica fewer`
     return {
       key: `away ${store}`,
       isBad: false,
@@ -101,14 +106,14 @@ function away({ stores, ranges }: MeshView, ring: RingView | null): Need[] {
   })
 }
 
-function clocks({ stores }: MeshView): Need[] {
+function clockIssues({ stores }: MeshView): Issue[] {
   return stores.flatMap(({ node, state, skewMs }) => {
     if (state !== 'live' || skewMs === null || Math.abs(skewMs) < SKEW_MS) return []
     return [
       {
         key: `clock ${node}`,
         isBad: false,
-        title: `The clock of node ${nodeText(node)} is ${lengthText(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead' : 'behind'}`,
+        title: `The clock of node ${nodeText(node)} is ${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead' : 'behind'}`,
         reason: `Tasks on this node start ${skewMs > 0 ? 'early' : 'late'} by that amount. Synchronize the clock with chrony or systemd-timesyncd.`,
         see: { view: 'mesh' },
       },

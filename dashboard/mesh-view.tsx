@@ -3,13 +3,21 @@
 import type { JSX } from 'preact'
 import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
 import { useLoaded, useMesh } from './mesh.ts'
-import { meshNeeds } from './mesh-needs.ts'
-import { Needs } from './need-card.tsx'
-import { Trouble, useNow } from './parts.tsx'
-import { Ring, toneOf } from './ring.tsx'
-import { awayText, counted, issuesText, lengthText, MEMBER_STATES, nodeText, numberText } from './words.ts'
+import { meshIssues } from './mesh-needs.ts'
+import { IssueList } from './need-card.tsx'
+import { ErrorBanner, useNow } from './parts.tsx'
+import { nodeColour, Ring } from './ring.tsx'
+import {
+  formatDuration,
+  issuesText,
+  MEMBER_STATES,
+  nodeText,
+  numberText,
+  pluralize,
+  relativeTimeText,
+} from './words.ts'
 
-interface Facts {
+interface MeshData {
   readonly status: StatusView
   readonly ring: RingView | null
   readonly at: number
@@ -22,7 +30,7 @@ export function MeshPage(): JSX.Element {
     value: own,
     error,
     again,
-  } = useLoaded<Facts>(
+  } = useLoaded<MeshData>(
     'mesh',
     async signal => {
       const status = await mesh.calls.status({ signal })
@@ -33,26 +41,26 @@ export function MeshPage(): JSX.Element {
     ({ type }) => type === 'member' || type === 'refused' || type === 'gap',
   )
   // While disconnected, fall back to the overview's cached data, which has the same fields.
-  const value = own ?? mesh.recall<Facts>('overview')?.value
+  const value = own ?? mesh.cachedIfOffline<MeshData>('overview')?.value
   if (value === undefined)
     return (
       <main>
         <h1>{error === undefined ? 'Loading…' : 'Cannot load the mesh status.'}</h1>
-        <Trouble error={error} again={again} />
+        <ErrorBanner error={error} again={again} />
       </main>
     )
   const { status, ring, at } = value
-  const needs = meshNeeds(status, ring, at)
+  const needs = meshIssues(status, ring, at)
   return (
     <main class="mesh">
       <header class="top">
         <h1>{headline(status, needs.length)}</h1>
-        {status.mesh !== null && <p class="soft">{copiesText(status.mesh, ring)}</p>}
+        {status.mesh !== null && <p class="soft">{replicationText(status.mesh, ring)}</p>}
       </header>
-      <Trouble error={error} at={at} again={again} />
-      <Needs needs={needs} isHere={view => view === 'mesh'} again={again} />
+      <ErrorBanner error={error} at={at} again={again} />
+      <IssueList needs={needs} isHere={view => view === 'mesh'} again={again} />
       {status.mesh === null || ring === null ? (
-        <Alone status={status} now={now} />
+        <StandaloneNode status={status} now={now} />
       ) : (
         <div class="card whole">
           <Ring ring={ring} />
@@ -64,29 +72,31 @@ export function MeshPage(): JSX.Element {
   )
 }
 
-function headline({ mesh }: StatusView, troubles: number): string {
+function headline({ mesh }: StatusView, issueCount: number): string {
   if (mesh === null) return 'Standalone node'
   if (mesh.quorum === null) return 'This node is connecting to its mesh.'
   const live = mesh.stores.filter(({ state }) => state === 'live').length
   const count =
-    live === mesh.stores.length ? counted(live, 'node') : `${live} of ${counted(mesh.stores.length, 'node')}`
-  if (troubles === 0) return `${count}, no issues.`
-  return `${count} ${live === 1 ? 'is' : 'are'} live. ${issuesText(troubles)}`
+    live === mesh.stores.length
+      ? pluralize(live, 'node')
+      : `${live} of ${pluralize(mesh.stores.length, 'node')}`
+  if (issueCount === 0) return `${count}, no issues.`
+  return `${count} ${live === 1 ? 'is' : 'are'} live. ${issuesText(issueCount)}`
 }
 
-function copiesText({ ranges, quorum, stores }: MeshView, ring: RingView | null): string {
+function replicationText({ ranges, quorum, stores }: MeshView, ring: RingView | null): string {
   if (quorum === null) return 'This node starts no runs until it reaches the other nodes.'
   const copying = Math.max(ranges.copying, ...stores.map(({ told }) => told?.copying ?? 0))
   const replicas = Math.min(ring?.replicas ?? stores.length, stores.length)
   const { of, belowReplicas } = ranges
   const live = stores.filter(({ state }) => state === 'live').length
   if (live < replicas)
-    return `Tasks have ${counted(live, 'replica')} instead of ${replicas} until ${replicas - live === 1 ? 'one more node is' : 'more nodes are'} live.`
+    return `Tasks have ${pluralize(live, 'replica')} instead of ${replicas} until ${replicas - live === 1 ? 'one more node is' : 'more nodes are'} live.`
   const whole =
     belowReplicas === 0
-      ? `All tasks have ${counted(replicas, 'replica')}`
+      ? `All tasks have ${pluralize(replicas, 'replica')}`
       : `${Math.floor((100 * (of - belowReplicas)) / of)}% of ranges are fully replicated`
-  return `${whole}${copying === 0 ? '' : `. Transferring ${counted(copying, 'range')}`}.`
+  return `${whole}${copying === 0 ? '' : `. Transferring ${pluralize(copying, 'range')}`}.`
 }
 
 function Nodes({
@@ -132,7 +142,7 @@ function Nodes({
           return (
             <tr key={node}>
               <th scope="row">
-                <i style={{ background: toneOf(place, ring.nodes.length) }} />
+                <i style={{ background: nodeColour(place, ring.nodes.length) }} />
                 <b title={node}>{nodeText(node)}</b>
                 <span>
                   {[addresses[0], zone, store?.store === self ? 'connected node' : '']
@@ -150,7 +160,7 @@ function Nodes({
               <td data-of="transfers">{told === undefined ? '–' : numberText(told.copying)}</td>
               <td data-of="clock">{isLive && skewMs !== null ? skewText(skewMs) : '–'}</td>
               <td data-of="version">{told === undefined ? '–' : (told.version ?? 'unknown')}</td>
-              <td data-of="started">{told === undefined ? '–' : awayText(told.startedAt, now)}</td>
+              <td data-of="started">{told === undefined ? '–' : relativeTimeText(told.startedAt, now)}</td>
             </tr>
           )
         })}
@@ -160,7 +170,7 @@ function Nodes({
 }
 
 function skewText(ms: number): string {
-  return Math.abs(ms) < 1 ? 'none' : `${lengthText(Math.abs(ms))} ${ms > 0 ? 'ahead' : 'behind'}`
+  return Math.abs(ms) < 1 ? 'none' : `${formatDuration(Math.abs(ms))} ${ms > 0 ? 'ahead' : 'behind'}`
 }
 
 /** Shows background information about the mesh's configuration. */
@@ -174,7 +184,7 @@ function Notes({ mesh }: { mesh: MeshView }): JSX.Element | null {
     `Tasks are divided into ${numberText(ranges.of)} hash ranges. One node, the owner, starts the tasks of each range. If it fails, a node that has a copy takes over.`,
     stores.length === 2
       ? 'With two nodes, a write is acknowledged after one node has stored it. Losing that node before the write is replicated loses the write. Add a third node to prevent this.'
-      : `A write is acknowledged once ${counted(quorum, 'node')} ${quorum === 1 ? 'has' : 'have'} it on disk.`,
+      : `A write is acknowledged once ${pluralize(quorum, 'node')} ${quorum === 1 ? 'has' : 'have'} it on disk.`,
     ...(versions.size > 1
       ? [
           `The nodes run different versions (${[...versions].sort().join(', ')}). New features become available once all nodes are upgraded.`,
@@ -190,7 +200,7 @@ function Notes({ mesh }: { mesh: MeshView }): JSX.Element | null {
   )
 }
 
-function Alone({ status, now }: { status: StatusView; now: number }): JSX.Element {
+function StandaloneNode({ status, now }: { status: StatusView; now: number }): JSX.Element {
   const { runs, version, startedAt, freeBytes } = status
   return (
     <div class="card">
@@ -211,7 +221,7 @@ function Alone({ status, now }: { status: StatusView; now: number }): JSX.Elemen
         <dt>version</dt>
         <dd>{version ?? 'unknown'}</dd>
         <dt>started</dt>
-        <dd>{awayText(startedAt, now)}</dd>
+        <dd>{relativeTimeText(startedAt, now)}</dd>
         {freeBytes !== null && (
           <>
             <dt>free disk space</dt>

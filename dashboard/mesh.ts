@@ -5,21 +5,21 @@
 
 import { createContext } from 'preact'
 import { useContext, useEffect, useRef, useState } from 'preact/hooks'
-import { CarillonError, isCarillonError, PASSING_THERE } from '../src/errors.ts'
+import { CarillonError, isCarillonError, TRANSIENT_REMOTE_CODES } from '../src/errors.ts'
 import { HttpClient } from '../src/http/client.ts'
 import { Transport } from '../src/http/transport.ts'
 import { isHiddenAsEnded } from '../src/model/task/pending.ts'
 import type { TaskState } from '../src/model/task/states.ts'
 import type { RunCount, RunView, TaskView } from '../src/model/task/views.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
-import { learnCalendars } from './calendars.ts'
+import { refreshCalendars } from './calendars.ts'
 
 const TIMEOUT_MS = 15_000
 /** Requests are retried only briefly, so that the user quickly learns of an outage. */
-const REPEAT_MS = 4000
-const AGAIN_MS = 2000
-const OTHERS_MS = 60_000
-const UNSEEN_MS = 10_000
+const RETRY_WINDOW_MS = 4000
+const RECONNECT_DELAY_MS = 2000
+const DISCOVERY_INTERVAL_MS = 60_000
+const HIDDEN_TAB_GRACE_MS = 10_000
 
 export interface TasksFilter {
   readonly state?: TaskState | undefined
@@ -35,11 +35,11 @@ export interface Page<T> {
 }
 
 /** The number of recent responses that are cached for display while disconnected. */
-const KNOWN_MAX = 30
+const CACHE_ENTRIES_MAX = 30
 /** The delay before a failed load is retried. */
-const SILENT_AGAIN_MS = 3000
+const RETRY_DELAY_MS = 3000
 /** The API URLs of the other nodes. They are stored at module level so that they survive a new sign-in. */
-let others: readonly string[] = []
+let failoverUrls: readonly string[] = []
 
 export class Mesh {
   readonly calls: HttpClient
@@ -50,27 +50,27 @@ export class Mesh {
    */
   readonly #isInApp: boolean
   readonly #transport: Transport
-  readonly #heard = new Set<(events: readonly MeshEvent[]) => void>()
-  readonly #ended = new AbortController()
-  readonly #known = new Map<string, Known<unknown>>()
+  readonly #eventListeners = new Set<(events: readonly MeshEvent[]) => void>()
+  readonly #stopped = new AbortController()
+  readonly #cache = new Map<string, Cached<unknown>>()
   /** One token for each view whose requests currently get no response. */
-  readonly #unanswered = new Set<object>()
-  #answeredAt = Date.now()
+  readonly #disconnectedViews = new Set<object>()
+  #lastResponseAt = Date.now()
   /** The time of the last response before the current outage. Undefined while all views get responses. */
-  silentSince: number | undefined
-  readonly #toldOfSilence = new Set<() => void>()
+  disconnectedSince: number | undefined
+  readonly #connectionListeners = new Set<() => void>()
   #isAtOrigin = false
-  #waiting: MeshEvent[] = []
+  #pendingEvents: MeshEvent[] = []
 
   /** Throws INVALID for a malformed token. The token is undefined if the host application authenticates the user. */
   constructor(url: string, token: string | undefined, isInApp = false) {
     this.#origin = url
     this.#isInApp = isInApp
     this.#transport = new Transport({
-      url: [url, ...others],
+      url: [url, ...failoverUrls],
       token,
       timeoutMs: TIMEOUT_MS,
-      repeatMs: REPEAT_MS,
+      repeatMs: RETRY_WINDOW_MS,
     })
     this.calls = new HttpClient(this.#transport)
   }
@@ -95,7 +95,7 @@ export class Mesh {
         signal,
       },
     )
-    await learnCalendars(this.calls, page.tasks)
+    await refreshCalendars(this.calls, page.tasks)
     return { items: page.tasks.filter(task => !isHiddenAsEnded(task, filter)), after: page.after }
   }
 
@@ -123,80 +123,80 @@ export class Mesh {
   }
 
   /** Returns the last value loaded under the key, even by a closed view. Returns undefined while connected. */
-  recall<T>(key: string): Known<T> | undefined {
-    return this.silentSince === undefined ? undefined : (this.#known.get(key) as Known<T> | undefined)
+  cachedIfOffline<T>(key: string): Cached<T> | undefined {
+    return this.disconnectedSince === undefined ? undefined : (this.#cache.get(key) as Cached<T> | undefined)
   }
 
-  keep<T>(key: string, value: T): Known<T> {
+  cache<T>(key: string, value: T): Cached<T> {
     const known = { value, at: Date.now() }
-    this.#answeredAt = known.at
-    this.#known.delete(key)
-    this.#known.set(key, known)
-    for (const old of this.#known.keys()) {
-      if (this.#known.size <= KNOWN_MAX) break
-      this.#known.delete(old)
+    this.#lastResponseAt = known.at
+    this.#cache.delete(key)
+    this.#cache.set(key, known)
+    for (const old of this.#cache.keys()) {
+      if (this.#cache.size <= CACHE_ENTRIES_MAX) break
+      this.#cache.delete(old)
     }
     return known
   }
 
   /** Records that a view gets no response, until the returned function is called. */
-  silent(): () => void {
+  markDisconnected(): () => void {
     const who = {}
-    this.#unanswered.add(who)
-    this.#lookAtSilence()
+    this.#disconnectedViews.add(who)
+    this.#updateConnectionState()
     return () => {
-      this.#unanswered.delete(who)
-      this.#lookAtSilence()
+      this.#disconnectedViews.delete(who)
+      this.#updateConnectionState()
     }
   }
 
-  onSilence(told: () => void): () => void {
-    this.#toldOfSilence.add(told)
-    return () => this.#toldOfSilence.delete(told)
+  onConnectionChange(listener: () => void): () => void {
+    this.#connectionListeners.add(listener)
+    return () => this.#connectionListeners.delete(listener)
   }
 
-  #lookAtSilence(): void {
-    const isSilent = this.#unanswered.size > 0
-    if (isSilent === (this.silentSince !== undefined)) return
-    this.silentSince = isSilent ? this.#answeredAt : undefined
-    for (const told of this.#toldOfSilence) told()
+  #updateConnectionState(): void {
+    const isSilent = this.#disconnectedViews.size > 0
+    if (isSilent === (this.disconnectedSince !== undefined)) return
+    this.disconnectedSince = isSilent ? this.#lastResponseAt : undefined
+    for (const listener of this.#connectionListeners) listener()
   }
 
   /** Subscribes to mesh events, which are batched to limit rendering. Returns a function that unsubscribes. */
-  listen(heard: (events: readonly MeshEvent[]) => void): () => void {
-    this.#heard.add(heard)
-    return () => this.#heard.delete(heard)
+  listen(listener: (events: readonly MeshEvent[]) => void): () => void {
+    this.#eventListeners.add(listener)
+    return () => this.#eventListeners.delete(listener)
   }
 
   /** Streams events until `stop()`, reconnecting after failures. */
   async watch(): Promise<void> {
-    const { signal } = this.#ended
-    const timer = setInterval(() => this.#tell(), 500)
-    const search = setInterval(() => void this.#findOthers(), OTHERS_MS)
-    void this.#findOthers()
+    const { signal } = this.#stopped
+    const timer = setInterval(() => this.#flushEvents(), 500)
+    const search = setInterval(() => void this.#discoverNodes(), DISCOVERY_INTERVAL_MS)
+    void this.#discoverNodes()
     signal.addEventListener('abort', () => {
       clearInterval(timer)
       clearInterval(search)
     })
     while (!signal.aborted) {
-      const seen = seenPage(signal)
+      const seen = trackVisibility(signal)
       try {
         await seen.again
-        for await (const event of this.calls.watch({ signal: seen.signal })) this.#waiting.push(event)
+        for await (const event of this.calls.watch({ signal: seen.signal })) this.#pendingEvents.push(event)
       } catch (error) {
         // Earlier versions have no event stream.
         if (isCarillonError(error, 'NOT_FOUND')) return
       }
       // A `gap` event makes the views reload whatever they missed.
-      this.#waiting.push({ type: 'gap', count: 0, at: Date.now(), node: '' })
-      const isCut = !seen.signal.aborted
+      this.#pendingEvents.push({ type: 'gap', count: 0, at: Date.now(), node: '' })
+      const wasInterrupted = !seen.signal.aborted
       seen.end()
-      if (isCut) await new Promise(resolve => setTimeout(resolve, AGAIN_MS))
+      if (wasInterrupted) await new Promise(resolve => setTimeout(resolve, RECONNECT_DELAY_MS))
     }
   }
 
   stop(): void {
-    this.#ended.abort()
+    this.#stopped.abort()
   }
 
   /** Disables failover. Called when the other nodes reject the token. */
@@ -206,27 +206,31 @@ export class Mesh {
   }
 
   /** Fetches the other nodes' URLs in advance, because they cannot be requested once this node has failed. */
-  async #findOthers(): Promise<void> {
+  async #discoverNodes(): Promise<void> {
     if (this.#isInApp) return
     try {
-      const members = await this.calls.members({ signal: this.#ended.signal })
-      const away = members.filter(({ state, urls }) => state !== 'gone' && !urls.includes(this.#origin))
+      const members = await this.calls.members({ signal: this.#stopped.signal })
+      const peers = members.filter(({ state, urls }) => state !== 'gone' && !urls.includes(this.#origin))
       // Try every node's preferred URL before any node's second URL.
-      const most = Math.max(0, ...away.map(({ urls }) => urls.length))
-      const urls = Array.from({ length: most }, (_, i) => away.flatMap(member => member.urls[i] ?? [])).flat()
+      const most = Math.max(0, ...peers.map(({ urls }) => urls.length))
+      const urls = Array.from({ length: most }, (_, i) =>
+        peers.flatMap(member => member.urls[i] ?? []),
+      ).flat()
       // Browsers block plain HTTP requests from an HTTPS page.
-      others = [...new Set(urls)].filter(url => location.protocol !== 'https:' || url.startsWith('https:'))
-      if (!this.#isAtOrigin) this.#transport.useUrls([this.#origin, ...others])
+      failoverUrls = [...new Set(urls)].filter(
+        url => location.protocol !== 'https:' || url.startsWith('https:'),
+      )
+      if (!this.#isAtOrigin) this.#transport.useUrls([this.#origin, ...failoverUrls])
     } catch {
       // Keep the known URLs. Earlier versions do not have this route.
     }
   }
 
-  #tell(): void {
-    if (this.#waiting.length === 0) return
-    const events = this.#waiting
-    this.#waiting = []
-    for (const heard of this.#heard) heard(events)
+  #flushEvents(): void {
+    if (this.#pendingEvents.length === 0) return
+    const events = this.#pendingEvents
+    this.#pendingEvents = []
+    for (const listener of this.#eventListeners) listener(events)
   }
 }
 
@@ -234,7 +238,7 @@ export class Mesh {
  * Lets hidden tabs release their event stream, because a browser allows only six connections per host across all tabs.
  * `again` resolves when the tab is visible. `signal` aborts once the tab has been hidden for a while.
  */
-function seenPage(ended: AbortSignal): {
+function trackVisibility(ended: AbortSignal): {
   readonly again: Promise<void>
   readonly signal: AbortSignal
   readonly end: () => void
@@ -243,15 +247,15 @@ function seenPage(ended: AbortSignal): {
   const signal = AbortSignal.any([ended, unseen.signal])
   const { promise: again, resolve } = Promise.withResolvers<void>()
   let timer: ReturnType<typeof setTimeout> | undefined
-  const look = (): void => {
+  const refresh = (): void => {
     clearTimeout(timer)
     if (document.visibilityState === 'visible') resolve()
-    else timer = setTimeout(() => unseen.abort(), UNSEEN_MS)
+    else timer = setTimeout(() => unseen.abort(), HIDDEN_TAB_GRACE_MS)
   }
-  document.addEventListener('visibilitychange', look)
+  document.addEventListener('visibilitychange', refresh)
   signal.addEventListener('abort', () => {
     clearTimeout(timer)
-    document.removeEventListener('visibilitychange', look)
+    document.removeEventListener('visibilitychange', refresh)
     resolve()
   })
   if (document.visibilityState === 'visible') resolve()
@@ -267,29 +271,29 @@ export function useMesh(): Mesh {
 }
 
 /** Returns the time of the last response during an outage, and undefined while connected. */
-export function useSilence(): number | undefined {
+export function useDisconnectedSince(): number | undefined {
   const mesh = useMesh()
-  const [since, setSince] = useState(mesh.silentSince)
+  const [since, setSince] = useState(mesh.disconnectedSince)
   useEffect(() => {
-    setSince(mesh.silentSince)
-    return mesh.onSilence(() => setSince(mesh.silentSince))
+    setSince(mesh.disconnectedSince)
+    return mesh.onConnectionChange(() => setSince(mesh.disconnectedSince))
   }, [mesh])
   return since
 }
 
 /** Shows the "no response" banner for as long as `error` is a connectivity error. */
-export function useAnswered(error: unknown): void {
+export function useReportOutage(error: unknown): void {
   const mesh = useMesh()
-  const isSilent = error !== undefined && isSilence(error)
-  useEffect(() => (isSilent ? mesh.silent() : undefined), [mesh, isSilent])
+  const isSilent = error !== undefined && isConnectivityError(error)
+  useEffect(() => (isSilent ? mesh.markDisconnected() : undefined), [mesh, isSilent])
 }
 
 /** Returns true for transient errors in which the node or its mesh did not respond. */
-export function isSilence(error: unknown): boolean {
-  return PASSING_THERE.has(errorOf(error).code)
+export function isConnectivityError(error: unknown): boolean {
+  return TRANSIENT_REMOTE_CODES.has(errorOf(error).code)
 }
 
-interface Known<T> {
+interface Cached<T> {
   readonly value: T
   readonly at: number
 }
@@ -298,7 +302,7 @@ interface Known<T> {
  * An interval that disables polling and the cache, for data that the user edits. A refresh would disturb the edit, and
  * saving a cached value would restore stale data.
  */
-export const ONCE = 2 ** 31 - 1
+export const LOAD_ONCE = 2 ** 31 - 1
 
 export interface Loaded<T> {
   /**
@@ -320,66 +324,66 @@ export function useLoaded<T>(
   key: string,
   load: (signal: AbortSignal) => Promise<T>,
   everyMs: number,
-  isNews?: (event: MeshEvent) => boolean,
+  isRelevant?: (event: MeshEvent) => boolean,
 ): Loaded<T> {
   const mesh = useMesh()
-  const [answer, setAnswer] = useState<{ key: string; known?: Known<T>; error?: CarillonError }>({ key })
-  const latest = useRef({ load, isNews })
-  latest.current = { load, isNews }
+  const [answer, setAnswer] = useState<{ key: string; known?: Cached<T>; error?: CarillonError }>({ key })
+  const latest = useRef({ load, isNews: isRelevant })
+  latest.current = { load, isNews: isRelevant }
   const again = useRef(() => {})
   useEffect(() => {
     const ended = new AbortController()
     let timer: ReturnType<typeof setTimeout> | undefined
     let isLoading = false
-    let isAsked = false
-    let askedAt = 0
+    let isReloadQueued = false
+    let requestedAt = 0
     const next = (ms: number): void => {
       clearTimeout(timer)
-      if (document.visibilityState === 'visible') timer = setTimeout(look, ms)
+      if (document.visibilityState === 'visible') timer = setTimeout(refresh, ms)
     }
-    const look = async (): Promise<void> => {
+    const refresh = async (): Promise<void> => {
       if (isLoading) {
-        isAsked = true
+        isReloadQueued = true
         return
       }
       isLoading = true
-      askedAt = Date.now()
+      requestedAt = Date.now()
       let pauseMs = everyMs
       try {
         const value = await latest.current.load(ended.signal)
-        if (!ended.signal.aborted) setAnswer({ key, known: mesh.keep(key, value) })
+        if (!ended.signal.aborted) setAnswer({ key, known: mesh.cache(key, value) })
       } catch (error) {
-        pauseMs = Math.min(everyMs, SILENT_AGAIN_MS)
+        pauseMs = Math.min(everyMs, RETRY_DELAY_MS)
         if (!ended.signal.aborted)
           setAnswer(before => ({ ...(before.key === key ? before : { key }), error: errorOf(error) }))
       }
       isLoading = false
       if (ended.signal.aborted) return
-      next(isAsked ? 500 : pauseMs)
-      isAsked = false
+      next(isReloadQueued ? 500 : pauseMs)
+      isReloadQueued = false
     }
-    again.current = () => void look()
+    again.current = () => void refresh()
     const seen = (): void => {
-      if (document.visibilityState === 'visible') void look()
+      if (document.visibilityState === 'visible') void refresh()
       else clearTimeout(timer)
     }
     document.addEventListener('visibilitychange', seen)
-    const deaf = mesh.listen(events => {
+    const unsubscribe = mesh.listen(events => {
       if (latest.current.isNews !== undefined && events.some(latest.current.isNews))
-        next(Math.max(300, askedAt + everyMs / 5 - Date.now()))
+        next(Math.max(300, requestedAt + everyMs / 5 - Date.now()))
     })
-    void look()
+    void refresh()
     return () => {
       ended.abort()
       clearTimeout(timer)
       document.removeEventListener('visibilitychange', seen)
-      deaf()
+      unsubscribe()
     }
   }, [mesh, key, everyMs])
   const { known, error } = answer.key === key ? answer : {}
-  useAnswered(error)
-  useSilence()
-  const shown = known ?? (everyMs === ONCE ? undefined : mesh.recall<T>(key))
+  useReportOutage(error)
+  useDisconnectedSince()
+  const shown = known ?? (everyMs === LOAD_ONCE ? undefined : mesh.cachedIfOffline<T>(key))
   return { value: shown?.value, at: shown?.at, error, again: () => again.current() }
 }
 

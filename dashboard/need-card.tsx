@@ -5,18 +5,18 @@ import { useState } from 'preact/hooks'
 import { ConfirmDialog } from './dialog.tsx'
 import { Mark } from './marks.tsx'
 import { useMesh } from './mesh.ts'
-import type { Need } from './needs.ts'
+import type { Issue } from './needs.ts'
 import { CallButton } from './parts.tsx'
 import { hrefOf } from './place.ts'
-import { useMay } from './role.tsx'
-import { counted } from './words.ts'
+import { useHasRole } from './role.tsx'
+import { pluralize } from './words.ts'
 
-export function Needs({
+export function IssueList({
   needs,
   isHere = () => false,
   again,
 }: {
-  needs: readonly Need[]
+  needs: readonly Issue[]
   /** Returns true for the current view, so that a card does not link to the view that shows it. */
   isHere?: (view: string) => boolean
   again: () => void
@@ -25,18 +25,18 @@ export function Needs({
   return (
     <ul class="needs" aria-label="Issues">
       {needs.map(need => (
-        <NeedCard key={need.key} need={need} isHere={isHere} again={again} />
+        <IssueCard key={need.key} need={need} isHere={isHere} again={again} />
       ))}
     </ul>
   )
 }
 
-function NeedCard({
+function IssueCard({
   need,
   isHere,
   again,
 }: {
-  need: Need
+  need: Issue
   isHere: (view: string) => boolean
   again: () => void
 }): JSX.Element {
@@ -72,19 +72,21 @@ function NeedCard({
           <CallButton
             needs="operator"
             call={retry}
-            done={`${counted(dead.length, 'run')} retried`}
+            done={`${pluralize(dead.length, 'run')} retried`}
             then={again}
           >
             Retry
           </CallButton>
         )}
-        {forget !== undefined && isHere('mesh') && <Forget store={forget} title={title} again={again} />}
+        {forget !== undefined && isHere('mesh') && (
+          <ForgetNodeButton store={forget} title={title} again={again} />
+        )}
       </div>
     </li>
   )
 }
 
-function Forget({
+function ForgetNodeButton({
   store,
   title,
   again,
@@ -94,16 +96,16 @@ function Forget({
   again: () => void
 }): JSX.Element | null {
   const { calls } = useMesh()
-  const mayDecide = useMay('admin')
-  const [isAsked, setAsked] = useState(false)
-  if (!mayDecide) return null
-  const close = (): void => setAsked(false)
+  const isAdmin = useHasRole('admin')
+  const [isConfirming, setConfirming] = useState(false)
+  if (!isAdmin) return null
+  const close = (): void => setConfirming(false)
   return (
     <>
-      <button type="button" onClick={() => setAsked(true)}>
+      <button type="button" onClick={() => setConfirming(true)}>
         Forget node
       </button>
-      {isAsked && (
+      {isConfirming && (
         <ConfirmDialog
           title="Forget this node permanently?"
           action="Forget node"

@@ -1,18 +1,18 @@
 /** Derives the issues that need an operator's attention, each with its cause and remedy. */
 
 import { frozenText, nodesText } from '../src/model/task/freeze.ts'
-import { hangingReason, hangingTitle, subjectOf } from '../src/model/task/hanging.ts'
+import { hangingKeyOf, hangingReason, hangingTitle } from '../src/model/task/hanging.ts'
 import { heldTitle } from '../src/model/task/held.ts'
 import { FAILURES_MAX } from '../src/model/task/states.ts'
 import type { LastRun, RingView, RunView, StatusView, TaskView } from '../src/model/task/views.ts'
 import { labelOf } from './labels.ts'
-import { meshNeeds } from './mesh-needs.ts'
-import { counted, dateText, sentence, shortJson } from './words.ts'
+import { meshIssues } from './mesh-needs.ts'
+import { dateText, pluralize, sentence, shortJson } from './words.ts'
 
 /** This many consecutive failures turn a warning into an error. */
-const FAILURES_BAD = 3
+const FAILURES_FOR_ERROR = 3
 
-export interface Need {
+export interface Issue {
   readonly key: string
   readonly isBad: boolean
   readonly title: string
@@ -33,7 +33,7 @@ export interface Need {
   readonly forget?: string
 }
 
-export interface Facts {
+export interface IssueInputs {
   readonly status: StatusView
   readonly ring: RingView | null
   readonly dead: readonly TaskView[]
@@ -62,7 +62,7 @@ const FAILED_RUNS = 200
 const TASKS_READ = 50
 
 /** Uses the run history to find recently failed tasks that are not among the tasks already loaded. */
-export async function failedLately(
+export async function findRecentlyFailed(
   { history, task }: FailedCalls,
   seen: readonly TaskView[],
 ): Promise<TaskView[]> {
@@ -87,10 +87,10 @@ export function isFailing(lastRun: LastRun | undefined): boolean {
 
 /** Formats a count of consecutive failures, such as '7 times'. Adds 'at least' once the counter has reached its cap. */
 export function timesText(failures: number): string {
-  return `${failures < FAILURES_MAX ? '' : 'at least '}${counted(failures, 'time')}`
+  return `${failures < FAILURES_MAX ? '' : 'at least '}${pluralize(failures, 'time')}`
 }
 
-export function needsOf({
+export function findIssues({
   status,
   ring,
   dead,
@@ -99,29 +99,33 @@ export function needsOf({
   failing,
   now,
   askedAt = now,
-}: Facts): Need[] {
+}: IssueInputs): Issue[] {
   const { withoutWorker, takesWork, refusal } = status
-  const needs = [...freezeNeeds(status, now), ...hangingNeeds(status, now), ...heldNeeds(status)]
+  const issues = [
+    ...freezeIssues(status, now),
+    ...hangingIssues(status, now),
+    ...replayMismatchIssues(status),
+  ]
   if (!takesWork)
-    needs.push({
+    issues.push({
       key: 'work',
       isBad: true,
       title: 'This node is rejecting new tasks',
       reason: `${sentence(refusal ?? 'The disk is full, or the node is shutting down')} Existing tasks are retained.`,
     })
   for (const { name, waiting } of withoutWorker)
-    needs.push({
+    issues.push({
       key: `worker ${name}`,
       isBad: true,
-      title: `No worker for ${name}: ${counted(waiting, 'run')} waiting`,
+      title: `No worker for ${name}: ${pluralize(waiting, 'run')} waiting`,
       reason:
         'No process has registered this handler. Start a process that has the handler, or cancel the tasks.',
       see: { view: 'tasks', query: { name } },
     })
   for (const [name, tasks] of Map.groupBy(dead, task => task.name)) {
     const error = errorOf(tasks, errors)
-    const count = `${counted(tasks.length, 'task')}${hasMoreDead ? ' or more' : ''}`
-    needs.push({
+    const count = `${pluralize(tasks.length, 'task')}${hasMoreDead ? ' or more' : ''}`
+    issues.push({
       key: `dead ${name}`,
       isBad: true,
       title:
@@ -141,12 +145,12 @@ export function needsOf({
     const [first] = tasks as [TaskView]
     const { failures = 1, endedAt = now } = first.lastRun ?? {}
     const last = `at ${dateText(endedAt, now)}`
-    needs.push({
+    issues.push({
       key: `failing ${name}`,
-      isBad: tasks.some(({ lastRun }) => (lastRun?.failures ?? 0) >= FAILURES_BAD),
+      isBad: tasks.some(({ lastRun }) => (lastRun?.failures ?? 0) >= FAILURES_FOR_ERROR),
       title:
         tasks.length > 1
-          ? `The latest runs of ${counted(tasks.length, 'task')} failed (handler ${name})`
+          ? `The latest runs of ${pluralize(tasks.length, 'task')} failed (handler ${name})`
           : failures > 1
             ? `${labelOf(first)} failed ${timesText(failures)} in a row, most recently ${last}`
             : `The last run of ${labelOf(first)} failed ${last}`,
@@ -155,10 +159,10 @@ export function needsOf({
       see: tasks.length === 1 ? { view: 'tasks', id: first.id } : { view: 'tasks', query: { name } },
     })
   }
-  return [...needs, ...meshNeeds(status, ring, askedAt)]
+  return [...issues, ...meshIssues(status, ring, askedAt)]
 }
 
-function freezeNeeds({ freeze }: StatusView, now: number): Need[] {
+function freezeIssues({ freeze }: StatusView, now: number): Issue[] {
   if (freeze === undefined) return []
   const { since, except } = freeze
   const others = except === undefined ? '' : ` Not frozen: ${nodesText(except)}.`
@@ -173,10 +177,10 @@ function freezeNeeds({ freeze }: StatusView, now: number): Need[] {
   ]
 }
 
-function hangingNeeds({ hanging = [], now: nodeNow }: StatusView, now: number): Need[] {
+function hangingIssues({ hanging = [], now: nodeNow }: StatusView, now: number): Issue[] {
   const clock = (at: number): string => dateText(at, now)
   return hanging.map(each => ({
-    key: `hanging ${subjectOf(each)}`,
+    key: `hanging ${hangingKeyOf(each)}`,
     isBad: true,
     title: hangingTitle(each, nodeNow, clock),
     reason: sentence(hangingReason(each, nodeNow, clock)),
@@ -185,7 +189,7 @@ function hangingNeeds({ hanging = [], now: nodeNow }: StatusView, now: number): 
   }))
 }
 
-function heldNeeds({ held = [] }: StatusView): Need[] {
+function replayMismatchIssues({ held = [] }: StatusView): Issue[] {
   return held.map(each => ({
     key: `held ${each.name}`,
     isBad: true,
@@ -197,6 +201,6 @@ function heldNeeds({ held = [] }: StatusView): Need[] {
 }
 
 /** Returns the first known error. The tasks of one handler usually fail for the same reason. */
-function errorOf(tasks: readonly TaskView[], errors: Facts['errors']): RunView['error'] {
+function errorOf(tasks: readonly TaskView[], errors: IssueInputs['errors']): RunView['error'] {
   return tasks.map(({ id }) => errors.get(id)).find(error => error !== undefined)
 }

@@ -3,10 +3,10 @@
 import type { JSX } from 'preact'
 import type { RingView, StatusView } from '../src/model/task/views.ts'
 import { hrefOf } from './place.ts'
-import { Ring, toneOf } from './ring.tsx'
-import { counted, MEMBER_STATES, nodeText } from './words.ts'
+import { nodeColour, Ring } from './ring.tsx'
+import { MEMBER_STATES, nodeText, pluralize } from './words.ts'
 
-const NODES_SEEN = 8
+const NODES_SHOWN = 8
 
 export function Nodes({ status, ring }: { status: StatusView; ring: RingView | null }): JSX.Element {
   const { mesh } = status
@@ -26,16 +26,16 @@ export function Nodes({ status, ring }: { status: StatusView; ring: RingView | n
           <>
             <Ring ring={ring} />
             <ul class="list nodes">
-              {ring.nodes.slice(0, NODES_SEEN).map(({ node, owned, stores }, place) => {
+              {ring.nodes.slice(0, NODES_SHOWN).map(({ node, owned, stores }, place) => {
                 const state = stores.find(each => each.state !== 'live')?.state
                 return (
                   <li key={node}>
                     <b title={node}>
-                      <i aria-hidden="true" style={{ background: toneOf(place, ring.nodes.length) }} />
+                      <i aria-hidden="true" style={{ background: nodeColour(place, ring.nodes.length) }} />
                       {nodeText(node)}
                     </b>
                     <span class={state === undefined ? '' : 'bad'}>
-                      {state === undefined ? counted(owned, 'range') : MEMBER_STATES[state]}
+                      {state === undefined ? pluralize(owned, 'range') : MEMBER_STATES[state]}
                     </span>
                   </li>
                 )

@@ -6,18 +6,18 @@
 import type { JSX } from 'preact'
 import { rangePartOf } from '../src/lib/id-generator.ts'
 import type { TaskView } from '../src/model/task/views.ts'
-import { BY_HAND } from './draft.ts'
+import { MANUAL_TAG } from './draft.ts'
 
 /**
  * Assumes that a recurring task with an explicit ID comes from code or a crontab, unless its `origin` says otherwise.
  * Tasks from earlier versions have no origin, so only a tag identifies those created in the dashboard.
  */
-export function isOfProgram({ id, schedule, policy, origin }: TaskView): boolean {
+export function isDefinedInCode({ id, schedule, policy, origin }: TaskView): boolean {
   const isElsewhere = origin === undefined || policy.tags.some(tag => tag.startsWith('crontab:'))
-  return schedule.kind !== 'at' && rangePartOf(id) === 0 && !policy.tags.includes(BY_HAND) && isElsewhere
+  return schedule.kind !== 'at' && rangePartOf(id) === 0 && !policy.tags.includes(MANUAL_TAG) && isElsewhere
 }
 
-export function ProgramNote({ task }: { task: TaskView }): JSX.Element {
+export function DefinedInCodeNote({ task }: { task: TaskView }): JSX.Element {
   const crontab = task.policy.tags.find(tag => tag.startsWith('crontab:'))
   return (
     <p class="note">

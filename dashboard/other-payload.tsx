@@ -4,16 +4,16 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import { mergePatched } from '../src/lib/json.ts'
+import { applyMergePatch } from '../src/lib/json.ts'
 import type { RunView } from '../src/model/task/views.ts'
 import { Dialog } from './dialog.tsx'
-import { payloadOf } from './draft.ts'
-import { errorOf, ONCE, useLoaded, useMesh } from './mesh.ts'
-import { useSay } from './parts.tsx'
-import { drivenText, redrive } from './redrive.ts'
-import { counted } from './words.ts'
+import { parsePayload } from './draft.ts'
+import { errorOf, LOAD_ONCE, useLoaded, useMesh } from './mesh.ts'
+import { useNotify } from './parts.tsx'
+import { redrive, redriveSummary } from './redrive.ts'
+import { pluralize } from './words.ts'
 
-export function OtherPayload({
+export function EditPayloadDialog({
   runs,
   closed,
   driven,
@@ -23,7 +23,7 @@ export function OtherPayload({
   driven: (runs: readonly RunView[]) => void
 }): JSX.Element {
   const { calls } = useMesh()
-  const say = useSay()
+  const notify = useNotify()
   const [text, setText] = useState<string | undefined>()
   const [problem, setProblem] = useState('')
   const [isBusy, setBusy] = useState(false)
@@ -31,7 +31,7 @@ export function OtherPayload({
   const { value: task, error } = useLoaded(
     `payload ${newest?.task}`,
     signal => calls.task(newest?.task ?? '', { signal }),
-    ONCE,
+    LOAD_ONCE,
   )
   const isOne = runs.length === 1
   const known = task?.payload === undefined ? '' : JSON.stringify(task.payload, null, 2)
@@ -42,14 +42,14 @@ export function OtherPayload({
     if (isBusy) return
     setBusy(true)
     try {
-      const given = payloadOf(written)
+      const given = parsePayload(written)
       const isPatch = typeof given === 'object' && given !== null && !Array.isArray(given)
       if (!isOne && !isPatch)
         throw new Error('Enter a JSON object with the fields to change, such as {"retries": 3}.')
-      const outcome = await redrive(calls, runs, payload => (isOne ? given : mergePatched(payload, given)))
+      const outcome = await redrive(calls, runs, payload => (isOne ? given : applyMergePatch(payload, given)))
       driven([...outcome.started, ...outcome.well])
-      if (outcome.refused > 0) throw new Error(drivenText(outcome))
-      say(drivenText(outcome))
+      if (outcome.refused > 0) throw new Error(redriveSummary(outcome))
+      notify(redriveSummary(outcome))
       closed()
     } catch (error) {
       setProblem(errorOf(error).message)
@@ -61,7 +61,7 @@ export function OtherPayload({
       title={
         isOne
           ? `Retry ${newest?.task} with a new payload`
-          : `Edit ${counted(runs.length, 'payload')} and retry`
+          : `Edit ${pluralize(runs.length, 'payload')} and retry`
       }
       closed={closed}
     >
@@ -96,7 +96,7 @@ export function OtherPayload({
           </p>
           <div class="acts">
             <button type="submit" class="main" aria-busy={isBusy}>
-              {isOne ? 'Retry' : `Retry ${counted(runs.length, 'run')}`}
+              {isOne ? 'Retry' : `Retry ${pluralize(runs.length, 'run')}`}
             </button>
             <button type="button" onClick={closed}>
               Close

@@ -1,6 +1,6 @@
 /** Classifies runs into the outcomes that the dashboard displays. Each outcome has its own colour and shape. */
 
-import { backfilledOf } from '../src/model/task/ids.ts'
+import { backfillSourceOf } from '../src/model/task/ids.ts'
 import { PRECISION_MS, type Precision } from '../src/model/task/policy.ts'
 import type { RunView } from '../src/model/task/views.ts'
 
@@ -32,7 +32,7 @@ export const OUTCOMES: readonly Outcome[] = [
   'failed',
 ]
 
-export const OUTCOME_WORDS: Readonly<Record<Outcome, string>> = {
+export const OUTCOME_LABELS: Readonly<Record<Outcome, string>> = {
   ok: 'on time',
   retried: 'retried',
   twice: 'started twice',
@@ -46,7 +46,7 @@ export const OUTCOME_WORDS: Readonly<Record<Outcome, string>> = {
   next: 'upcoming',
 }
 
-export type SeenRun = Pick<
+export type DisplayedRun = Pick<
   RunView,
   'id' | 'task' | 'name' | 'state' | 'scheduledAt' | 'startedAt' | 'endedAt'
 > & {
@@ -59,15 +59,15 @@ export type SeenRun = Pick<
 /**
  * Returns the delay from the scheduled time to the first attempt. It is unknown for a retried run without `latenessMs`.
  */
-export function latenessOf(run: SeenRun): number | undefined {
-  if (backfilledOf(run.task) !== undefined) return undefined
+export function latenessOf(run: DisplayedRun): number | undefined {
+  if (backfillSourceOf(run.task) !== undefined) return undefined
   if (run.latenessMs !== undefined) return Math.max(0, run.latenessMs)
   if (run.startedAt === null || (run.attempt ?? 1) > 1) return undefined
   return Math.max(0, run.startedAt - run.scheduledAt)
 }
 
 /** A run is `late` if it started later than its task's precision allows. */
-export function outcomeOf(run: SeenRun, precision: Precision = 'normal'): Outcome {
+export function outcomeOf(run: DisplayedRun, precision: Precision = 'normal'): Outcome {
   switch (run.state) {
     case 'failed':
     case 'unknown':

@@ -4,29 +4,29 @@ import type { JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import type { RingView, RunView, StatusView, TaskView } from '../src/model/task/views.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
-import { AroundNow } from './around-now.tsx'
+import { Timeline } from './around-now.tsx'
 import { Chart } from './chart.tsx'
 import { labelOf } from './labels.ts'
-import { linesOf, nextInstants } from './lines.ts'
+import { nextOccurrences, timelineRows } from './lines.ts'
 import { type Page, useLoaded, useMesh } from './mesh.ts'
-import { Needs } from './need-card.tsx'
-import { failedLately, failingTasks, type Need, needsOf } from './needs.ts'
+import { IssueList } from './need-card.tsx'
+import { failingTasks, findIssues, findRecentlyFailed, type Issue } from './needs.ts'
 import { Nodes } from './nodes.tsx'
-import { Trouble, useNow } from './parts.tsx'
+import { ErrorBanner, useNow } from './parts.tsx'
 import { hrefOf } from './place.ts'
 import { RecentRuns, SPAN_MS, type TotalView } from './recent-runs.ts'
-import { useMay } from './role.tsx'
-import { awayText, clockText, counted, issuesText, lengthText, numberText } from './words.ts'
+import { useHasRole } from './role.tsx'
+import { clockText, formatDuration, issuesText, numberText, pluralize, relativeTimeText } from './words.ts'
 
-const TASKS_SEEN = 1000
-const DEAD_SEEN = 200
-const LINES_SEEN = 10
-const ERRORS_SEEN = 5
+const TASKS_LOADED = 1000
+const DEAD_TASKS_LOADED = 200
+const ROWS_SHOWN = 10
+const ERRORS_LOADED = 5
 /** The maximum number of run history pages to load. The charts start at the oldest loaded run. */
 const HISTORY_PAGES = 5
-const LOAD_AGAIN_MS = 20_000
+const RELOAD_THROTTLE_MS = 20_000
 
-interface Facts {
+interface OverviewData {
   /** The browser's time when the data was requested. */
   readonly at: number
   readonly status: StatusView
@@ -37,7 +37,7 @@ interface Facts {
   readonly ring: RingView | null
 }
 
-const isNews = ({ type }: MeshEvent): boolean =>
+const isRelevant = ({ type }: MeshEvent): boolean =>
   type === 'scheduled' || type === 'failing' || type === 'no-worker' || type === 'member' || type === 'gap'
 
 export function Overview(): JSX.Element {
@@ -48,20 +48,20 @@ export function Overview(): JSX.Element {
     at: knownAt,
     error,
     again,
-  } = useLoaded<Facts>(
+  } = useLoaded<OverviewData>(
     'overview',
     async signal => {
       const at = Date.now()
       const [status, tasks, dead] = await Promise.all([
         mesh.calls.status({ signal }),
-        mesh.tasks({}, TASKS_SEEN, undefined, signal),
-        mesh.tasks({ state: 'dead' }, DEAD_SEEN, undefined, signal),
+        mesh.tasks({}, TASKS_LOADED, undefined, signal),
+        mesh.tasks({ state: 'dead' }, DEAD_TASKS_LOADED, undefined, signal),
       ])
       const ring = status.mesh === null ? null : await mesh.calls.ring(undefined, { signal })
       const others =
         tasks.after === null
           ? []
-          : await failedLately(
+          : await findRecentlyFailed(
               {
                 history: (filter, limit) => mesh.history(filter, limit, undefined, signal),
                 task: id => mesh.calls.task(id, { signal }),
@@ -79,19 +79,19 @@ export function Overview(): JSX.Element {
       return { at, status, tasks, dead, failing, ring, errors: new Map(errors) }
     },
     10_000,
-    isNews,
+    isRelevant,
   )
   const recent = useRecentRuns()
   if (value === undefined) {
     return (
       <main>
         <h1>{error === undefined ? 'Loading…' : 'Cannot load the mesh status.'}</h1>
-        <Trouble error={error} again={again} />
+        <ErrorBanner error={error} again={again} />
       </main>
     )
   }
   const { at, status, tasks, dead, failing, ring, errors } = value
-  const needs = needsOf({
+  const needs = findIssues({
     status,
     ring,
     dead: dead.items,
@@ -102,7 +102,7 @@ export function Overview(): JSX.Element {
     now,
   })
   const span = { from: now - SPAN_MS, to: now + SPAN_MS }
-  const lines = linesOf(tasks.items, recent.all(), span)
+  const lines = timelineRows(tasks.items, recent.all(), span)
   const minutes = recent.minutes(now)
   const total = recent.total(now)
   const since = recent.from > now - SPAN_MS + 60_000 ? `since ${clockText(recent.from)}` : 'last hour'
@@ -117,10 +117,10 @@ export function Overview(): JSX.Element {
           <Summary tasks={tasks} total={total} since={since} now={now} />
         </p>
       </header>
-      <Trouble error={error} at={knownAt} again={again} />
-      <Needs needs={needs} again={again} />
+      <ErrorBanner error={error} at={knownAt} again={again} />
+      <IssueList needs={needs} again={again} />
       <div class="wide">
-        {isEmpty && <Beginning />}
+        {isEmpty && <GettingStarted />}
         {!isEmpty && (
           <section aria-labelledby="around">
             <h2 id="around">Timeline</h2>
@@ -128,11 +128,11 @@ export function Overview(): JSX.Element {
               {lines.length === 0 ? (
                 <p class="soft">No runs in the last hour, and none scheduled in the next hour.</p>
               ) : (
-                <AroundNow lines={lines.slice(0, LINES_SEEN)} span={span} now={now} />
+                <Timeline lines={lines.slice(0, ROWS_SHOWN)} span={span} now={now} />
               )}
-              {lines.length > LINES_SEEN && (
+              {lines.length > ROWS_SHOWN && (
                 <p class="more">
-                  <a href={hrefOf('tasks')}>{numberText(lines.length - LINES_SEEN)} more in the task list</a>
+                  <a href={hrefOf('tasks')}>{numberText(lines.length - ROWS_SHOWN)} more in the task list</a>
                 </p>
               )}
             </div>
@@ -155,7 +155,7 @@ export function Overview(): JSX.Element {
                 { label: 'failed', tone: 'bad', values: minutes.map(({ failed }) => failed || null) },
               ]}
               text={numberText}
-              about={`${counted(total.ended, 'run')} finished (${since}), ${numberText(total.failed)} failed, peak ${busiest} per minute`}
+              about={`${pluralize(total.ended, 'run')} finished (${since}), ${numberText(total.failed)} failed, peak ${busiest} per minute`}
             />
           </section>
           <section class="card" aria-labelledby="late">
@@ -163,8 +163,8 @@ export function Overview(): JSX.Element {
               Scheduling lag <span>{since}</span>
             </h2>
             <p class="big">
-              {total.p50 === null ? 'No runs' : `p50: ${lengthText(total.p50)}`}{' '}
-              {total.p99 !== null && <span>p99: {lengthText(total.p99)}</span>}
+              {total.p50 === null ? 'No runs' : `p50: ${formatDuration(total.p50)}`}{' '}
+              {total.p99 !== null && <span>p99: {formatDuration(total.p99)}</span>}
             </p>
             <Chart
               at={minutes.map(({ at }) => at)}
@@ -180,12 +180,12 @@ export function Overview(): JSX.Element {
                   values: minutes.map(({ p50 }) => (p50 === null ? null : Math.max(1, p50))),
                 },
               ]}
-              text={lengthText}
+              text={formatDuration}
               isLogarithmic
               about={
                 total.p50 === null
                   ? 'No runs'
-                  : `Scheduling lag: p50 ${lengthText(total.p50)}, p99 ${lengthText(total.p99 ?? 0)}`
+                  : `Scheduling lag: p50 ${formatDuration(total.p50)}, p99 ${formatDuration(total.p99 ?? 0)}`
               }
             />
           </section>
@@ -214,11 +214,11 @@ export function Overview(): JSX.Element {
             </dd>
           </dl>
           {tasks.after !== null && (
-            <p class="soft small">Based on the first {numberText(TASKS_SEEN)} tasks</p>
+            <p class="soft small">Based on the first {numberText(TASKS_LOADED)} tasks</p>
           )}
         </section>
         <Nodes status={status} ring={ring} />
-        <Coming tasks={tasks.items} now={now} />
+        <UpcomingTasks tasks={tasks.items} now={now} />
       </aside>
     </main>
   )
@@ -227,7 +227,7 @@ export function Overview(): JSX.Element {
 /** The tasks of one handler usually fail for the same reason, so one error per handler is enough. */
 function onePerHandler(failed: readonly TaskView[]): string[] {
   const groups = [...Map.groupBy(failed, ({ name }) => name).values()]
-  return groups.slice(0, ERRORS_SEEN).flatMap(([first]) => first?.id ?? [])
+  return groups.slice(0, ERRORS_LOADED).flatMap(([first]) => first?.id ?? [])
 }
 
 /** Loads the last hour's runs and keeps them current from the event stream. */
@@ -250,7 +250,7 @@ function useRecentRuns(): RecentRuns {
       for (let page = 0; page < HISTORY_PAGES && (page === 0 || after !== null); page++) {
         const next: Page<RunView> = await mesh.history(
           { since: '1h' },
-          TASKS_SEEN,
+          TASKS_LOADED,
           after ?? undefined,
           ended.signal,
         )
@@ -259,15 +259,15 @@ function useRecentRuns(): RecentRuns {
         runs.add(found)
         const oldest = after === null ? loadedAt - SPAN_MS : (found.at(-1)?.endedAt ?? loadedAt)
         runs.from = Math.min(runs.from, oldest)
-        mesh.keep('recent runs', runs)
+        mesh.cache('recent runs', runs)
         isLoaded.current = true
         changed()
       }
     }
     // If loading fails, the charts start now. The view reports connection errors separately.
     load().catch(() => undefined)
-    const deaf = mesh.listen(events => {
-      runs.hear(events)
+    const unsubscribe = mesh.listen(events => {
+      runs.applyEvents(events)
       changed()
       if (timer !== undefined || events.every(({ type }) => type !== 'gap')) return
       // Throttle the reloads, because a busy mesh causes many gaps in the event stream.
@@ -276,22 +276,22 @@ function useRecentRuns(): RecentRuns {
           timer = undefined
           load().catch(() => undefined)
         },
-        Math.max(1000, loadedAt + LOAD_AGAIN_MS - Date.now()),
+        Math.max(1000, loadedAt + RELOAD_THROTTLE_MS - Date.now()),
       )
     })
     return () => {
       ended.abort()
       clearTimeout(timer)
-      deaf()
+      unsubscribe()
     }
   }, [mesh])
-  const known = isLoaded.current ? undefined : mesh.recall<RecentRuns>('recent runs')
+  const known = isLoaded.current ? undefined : mesh.cachedIfOffline<RecentRuns>('recent runs')
   return known?.value ?? recent.current
 }
 
 function headline(
-  { tasks, dead, status }: Facts,
-  needs: readonly Need[],
+  { tasks, dead, status }: OverviewData,
+  needs: readonly Issue[],
   failing: number,
   isEmpty: boolean,
 ): string {
@@ -301,10 +301,10 @@ function headline(
       ? 'Nothing is scheduled yet.'
       : `Nothing is scheduled yet. ${issuesText(needs.length)}`
   const stuck = new Set([...dead.items.map(({ id }) => id), ...stuckTasks(tasks.items, status)])
-  const well = tasks.items.filter(({ id }) => !stuck.has(id)).length - failing
-  const count = `${tasks.after === null ? '' : 'More than '}${counted(well, 'task')}`
+  const healthy = tasks.items.filter(({ id }) => !stuck.has(id)).length - failing
+  const count = `${tasks.after === null ? '' : 'More than '}${pluralize(healthy, 'task')}`
   if (needs.length === 0) return `${count}, no issues.`
-  return `${count} ${well === 1 ? 'is' : 'are'} healthy. ${issuesText(needs.length)}`
+  return `${count} ${healthy === 1 ? 'is' : 'are'} healthy. ${issuesText(needs.length)}`
 }
 
 function stuckTasks(tasks: readonly TaskView[], { withoutWorker, hanging = [] }: StatusView): string[] {
@@ -333,10 +333,11 @@ function Summary({
     <>
       {total.ended === 0 ? `No runs finished ${since === 'last hour' ? 'in the last hour' : since}. ` : null}
       {total.ended > 0 &&
-        `${total.isWhole ? '' : 'At least '}${counted(total.ended, 'run')} ${since === 'last hour' ? 'in the last hour' : since}${punctuality(total)}. `}
+        `${total.isWhole ? '' : 'At least '}${pluralize(total.ended, 'run')} ${since === 'last hour' ? 'in the last hour' : since}${punctuality(total)}. `}
       {next !== undefined && (
         <>
-          Next: <a href={hrefOf('tasks', next.id)}>{labelOf(next)}</a> {awayText(next.nextAt as number, now)}.
+          Next: <a href={hrefOf('tasks', next.id)}>{labelOf(next)}</a>{' '}
+          {relativeTimeText(next.nextAt as number, now)}.
         </>
       )}
     </>
@@ -346,15 +347,19 @@ function Summary({
 function punctuality({ ended, onTime, latest }: TotalView): string {
   if (onTime === null) return ''
   if (onTime === 1) return ended === 1 ? ', on time' : ', all on time'
-  if (ended < 100) return `, maximum lag ${lengthText(latest)}`
+  if (ended < 100) return `, maximum lag ${formatDuration(latest)}`
   // Round down, so that 100% appears only if every run was on time.
   return `, ${Math.floor(onTime * 1000) / 10}% started within 1s of their scheduled time`
 }
 
-function Coming({ tasks, now }: { tasks: readonly TaskView[]; now: number }): JSX.Element | null {
+function UpcomingTasks({ tasks, now }: { tasks: readonly TaskView[]; now: number }): JSX.Element | null {
   const next = tasks
     .flatMap(task =>
-      nextInstants(task, Number.POSITIVE_INFINITY, 1).map(at => ({ id: task.id, label: labelOf(task), at })),
+      nextOccurrences(task, Number.POSITIVE_INFINITY, 1).map(at => ({
+        id: task.id,
+        label: labelOf(task),
+        at,
+      })),
     )
     .filter(({ at }) => at > now)
     .sort((a, b) => a.at - b.at)
@@ -367,7 +372,7 @@ function Coming({ tasks, now }: { tasks: readonly TaskView[]; now: number }): JS
         {next.map(({ id, label, at }) => (
           <li key={id}>
             <a href={hrefOf('tasks', id)}>{label}</a>
-            <span>{awayText(at, now)}</span>
+            <span>{relativeTimeText(at, now)}</span>
           </li>
         ))}
       </ul>
@@ -375,8 +380,8 @@ function Coming({ tasks, now }: { tasks: readonly TaskView[]; now: number }): JS
   )
 }
 
-function Beginning(): JSX.Element {
-  const may = useMay('worker')
+function GettingStarted(): JSX.Element {
+  const may = useHasRole('worker')
   return (
     <section aria-labelledby="begin">
       <h2 id="begin">Get started</h2>

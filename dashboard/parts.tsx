@@ -6,8 +6,8 @@ import { type ComponentChildren, createContext, type JSX, type RefObject } from 
 import { useContext, useEffect, useRef, useState } from 'preact/hooks'
 import type { Role } from '../src/api/contracts/access.ts'
 import type { CarillonError } from '../src/errors.ts'
-import { errorOf, isSilence, useSilence } from './mesh.ts'
-import { useMay } from './role.tsx'
+import { errorOf, isConnectivityError, useDisconnectedSince } from './mesh.ts'
+import { useHasRole } from './role.tsx'
 
 /** Tracks an element's width. The width is 0 until the first measurement. */
 export function useWidth<E extends Element>(): [RefObject<E | null>, number] {
@@ -27,13 +27,13 @@ export function useWidth<E extends Element>(): [RefObject<E | null>, number] {
  * the last known data.
  */
 export function useNow(everyMs = 1000): number {
-  const silentSince = useSilence()
+  const disconnectedSince = useDisconnectedSince()
   const [now, setNow] = useState(() => Date.now())
   useEffect(() => {
     const timer = setInterval(() => setNow(Date.now()), everyMs)
     return () => clearInterval(timer)
   }, [everyMs])
-  return silentSince ?? now
+  return disconnectedSince ?? now
 }
 
 /** The placeholder for a view that has no data yet. */
@@ -46,7 +46,7 @@ export function Loading({ error }: { error: CarillonError | undefined }): JSX.El
   )
 }
 
-export function Trouble({
+export function ErrorBanner({
   error,
   at,
   again,
@@ -64,7 +64,7 @@ export function Trouble({
         <b>
           {error.code === 'UNREACHABLE'
             ? 'The node is not responding.'
-            : isSilence(error)
+            : isConnectivityError(error)
               ? 'The mesh is not responding.'
               : 'The request failed.'}
         </b>{' '}
@@ -78,31 +78,31 @@ export function Trouble({
 }
 
 /** Shows a notification at the bottom of the screen. */
-export type Say = (text: string, isBad?: boolean) => void
+export type Notify = (text: string, isBad?: boolean) => void
 
-const SayContext = createContext<Say>(() => {})
+const NotifyContext = createContext<Notify>(() => {})
 
-export function useSay(): Say {
-  return useContext(SayContext)
+export function useNotify(): Notify {
+  return useContext(NotifyContext)
 }
 
-const SAID_MS = 6000
+const NOTIFICATION_MS = 6000
 
-export function Sayings({ children }: { children: ComponentChildren }): JSX.Element {
-  const [said, setSaid] = useState<{ text: string; isBad: boolean } | undefined>()
+export function NotificationProvider({ children }: { children: ComponentChildren }): JSX.Element {
+  const [notification, setNotification] = useState<{ text: string; isBad: boolean } | undefined>()
   const timer = useRef<ReturnType<typeof setTimeout> | undefined>(undefined)
-  const say = useRef<Say>((text, isBad = false) => {
+  const notify = useRef<Notify>((text, isBad = false) => {
     clearTimeout(timer.current)
-    setSaid({ text, isBad })
-    timer.current = setTimeout(() => setSaid(undefined), SAID_MS)
+    setNotification({ text, isBad })
+    timer.current = setTimeout(() => setNotification(undefined), NOTIFICATION_MS)
   })
   return (
-    <SayContext.Provider value={say.current}>
+    <NotifyContext.Provider value={notify.current}>
       {children}
       <div class="said" role="status">
-        {said !== undefined && <p class={said.isBad ? 'bad' : ''}>{said.text}</p>}
+        {notification !== undefined && <p class={notification.isBad ? 'bad' : ''}>{notification.text}</p>}
       </div>
-    </SayContext.Provider>
+    </NotifyContext.Provider>
   )
 }
 
@@ -126,22 +126,22 @@ export function CallButton({
   class?: string
   children: ComponentChildren
 }): JSX.Element | null {
-  const say = useSay()
-  const may = useMay(needs)
+  const notify = useNotify()
+  const isAllowed = useHasRole(needs)
   const [isBusy, setBusy] = useState(false)
   const clicked = async (): Promise<void> => {
     if (isBusy) return
     setBusy(true)
     try {
       await call()
-      say(done)
+      notify(done)
       then?.()
     } catch (error) {
-      say(errorOf(error).message, true)
+      notify(errorOf(error).message, true)
     }
     setBusy(false)
   }
-  if (!may) return null
+  if (!isAllowed) return null
   return (
     <button type="button" class={className} aria-busy={isBusy} onClick={() => void clicked()}>
       {children}

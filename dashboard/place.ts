@@ -1,13 +1,13 @@
 /** Routes. The URL fragment holds the view and its filters, so a copied link opens the same view. */
 
-export interface Place {
+export interface Route {
   /** The view name, which is '' for the overview. */
   readonly view: string
   readonly id: string | undefined
   readonly query: Readonly<Record<string, string>>
 }
 
-export function placeOf(hash: string): Place {
+export function parseRoute(hash: string): Route {
   const [path = '', search = ''] = hash.replace(/^#?\/?/, '').split('?', 2)
   const [view = '', id] = path.split('/', 2)
   return {

@@ -4,17 +4,20 @@
  */
 
 import type { MeshEvent } from '../src/model/wire/events.ts'
-import { latenessOf, type SeenRun } from './outcomes.ts'
+import { type DisplayedRun, latenessOf } from './outcomes.ts'
 
 /** The state that an unfinished run has after each event type. */
-const OPEN = { retry: 'retrying', wait: 'waiting', 'go-on': 'running' } as const
-type OfRun = Extract<MeshEvent, { readonly type: 'run' | 'start' | keyof typeof OPEN }>
+const STATE_AFTER_EVENT = { retry: 'retrying', wait: 'waiting', 'go-on': 'running' } as const
+type RunProgressEvent = Extract<
+  MeshEvent,
+  { readonly type: 'run' | 'start' | keyof typeof STATE_AFTER_EVENT }
+>
 
 const MINUTE_MS = 60_000
 export const SPAN_MS = 60 * MINUTE_MS
 const RUNS_MAX = 4000
 /** The number of lateness samples per minute, which is enough for a stable 99th percentile. */
-const LATENESS_MAX = 500
+const LATENESS_SAMPLES_MAX = 500
 
 interface Minute {
   ended: number
@@ -46,7 +49,7 @@ export interface TotalView {
 }
 
 export class RecentRuns {
-  readonly #runs = new Map<string, SeenRun>()
+  readonly #runs = new Map<string, DisplayedRun>()
   readonly #minutes = new Map<number, Minute>()
   /** The earliest time for which data is available. */
   from: number
@@ -61,40 +64,45 @@ export class RecentRuns {
    * Merges a contiguous part of the run history. The event stream may have reported the same runs or dropped some, so
    * each minute uses the source with the higher count.
    */
-  add(runs: readonly SeenRun[]): void {
+  add(runs: readonly DisplayedRun[]): void {
     const minutes = new Map<number, Minute>()
     for (const run of runs) {
       if (run.endedAt !== null) countRun(minutes, run, run.endedAt)
       const known = this.#runs.get(run.id)
-      if (known === undefined || known.endedAt === null) this.#keep(run)
+      if (known === undefined || known.endedAt === null) this.#store(run)
     }
     for (const [at, minute] of minutes)
       if (minute.ended > (this.#minutes.get(at)?.ended ?? 0)) this.#minutes.set(at, minute)
   }
 
-  hear(events: readonly MeshEvent[]): void {
+  applyEvents(events: readonly MeshEvent[]): void {
     for (const event of events) {
       if (event.type === 'gap' && event.count > 0) this.#gapAt = event.at
-      if (!isOfRun(event)) continue
+      if (!isRunEvent(event)) continue
       const { run: id, task, name, scheduledAt, attempt, at } = event
       const before = this.#runs.get(id)
       const first = before === undefined ? undefined : latenessOf(before)
       const latenessMs =
         first ?? (event.type === 'start' && attempt === 1 ? Math.max(0, at - scheduledAt) : undefined)
       const base = { id, task, name, scheduledAt, attempt, latenessMs }
-      if (event.type === 'start') this.#keep({ ...base, state: 'running', startedAt: at, endedAt: null })
+      if (event.type === 'start') this.#store({ ...base, state: 'running', startedAt: at, endedAt: null })
       else if (event.type !== 'run')
-        this.#keep({ ...base, state: OPEN[event.type], startedAt: before?.startedAt ?? null, endedAt: null })
+        this.#store({
+          ...base,
+          state: STATE_AFTER_EVENT[event.type],
+          startedAt: before?.startedAt ?? null,
+          endedAt: null,
+        })
       else if (before?.endedAt === null || before === undefined) {
         const { state, startedAt, error } = event
         const ended = { ...base, state, startedAt, endedAt: at, error }
-        this.#keep(ended)
+        this.#store(ended)
         countRun(this.#minutes, ended, at)
       }
     }
   }
 
-  all(): IterableIterator<SeenRun> {
+  all(): IterableIterator<DisplayedRun> {
     return this.#runs.values()
   }
 
@@ -105,7 +113,7 @@ export class RecentRuns {
       const none = at < minuteOf(this.from) ? null : 0
       const { ended, failed, lateness } = this.#minutes.get(at) ?? { ended: none, failed: none, lateness: [] }
       const sorted = [...lateness].sort((a, b) => a - b)
-      views.push({ at, ended, failed, p50: shareOf(sorted, 0.5), p99: shareOf(sorted, 0.99) })
+      views.push({ at, ended, failed, p50: percentile(sorted, 0.5), p99: percentile(sorted, 0.99) })
     }
     return views
   }
@@ -122,34 +130,34 @@ export class RecentRuns {
       ended: known.reduce((sum, { ended }) => sum + ended, 0),
       failed: known.reduce((sum, { failed }) => sum + failed, 0),
       onTime: sorted.length === 0 ? null : onTime / sorted.length,
-      p50: shareOf(sorted, 0.5),
-      p99: shareOf(sorted, 0.99),
+      p50: percentile(sorted, 0.5),
+      p99: percentile(sorted, 0.99),
       latest: sorted.at(-1) ?? 0,
     }
   }
 
-  #keep(run: SeenRun): void {
+  #store(run: DisplayedRun): void {
     this.#runs.delete(run.id)
     this.#runs.set(run.id, run)
     if (this.#runs.size <= RUNS_MAX) return
-    this.#thinOut()
+    this.#downsample()
   }
 
   /** Drops every second successful run of the busiest handler, so that its timeline row still covers the whole hour. */
-  #thinOut(): void {
+  #downsample(): void {
     const byName = Map.groupBy(this.#runs.values(), ({ name }) => name)
     const busiest = [...byName.values()].reduce((most, each) => (each.length > most.length ? each : most))
-    const well = busiest.filter(({ state }) => state === 'completed')
+    const succeeded = busiest.filter(({ state }) => state === 'completed')
     // If at most half of the runs succeeded, drop the oldest half instead.
     const dropped =
-      well.length > busiest.length / 2
-        ? well.filter((_, i) => i % 2 === 0)
+      succeeded.length > busiest.length / 2
+        ? succeeded.filter((_, i) => i % 2 === 0)
         : busiest.slice(0, busiest.length / 2)
     for (const { id } of dropped) this.#runs.delete(id)
   }
 }
 
-function countRun(minutes: Map<number, Minute>, run: SeenRun, endedAt: number): void {
+function countRun(minutes: Map<number, Minute>, run: DisplayedRun, endedAt: number): void {
   const at = minuteOf(endedAt)
   let minute = minutes.get(at)
   if (minute === undefined) {
@@ -162,21 +170,21 @@ function countRun(minutes: Map<number, Minute>, run: SeenRun, endedAt: number): 
   const lateness = latenessOf(run)
   if (lateness === undefined) return
   minute.measured++
-  if (minute.lateness.length < LATENESS_MAX) minute.lateness.push(lateness)
+  if (minute.lateness.length < LATENESS_SAMPLES_MAX) minute.lateness.push(lateness)
   else {
     const place = Math.floor(Math.random() * minute.measured)
-    if (place < LATENESS_MAX) minute.lateness[place] = lateness
+    if (place < LATENESS_SAMPLES_MAX) minute.lateness[place] = lateness
   }
 }
 
-function isOfRun(event: MeshEvent): event is OfRun {
-  return event.type === 'run' || event.type === 'start' || event.type in OPEN
+function isRunEvent(event: MeshEvent): event is RunProgressEvent {
+  return event.type === 'run' || event.type === 'start' || event.type in STATE_AFTER_EVENT
 }
 
 function minuteOf(at: number): number {
   return Math.floor(at / MINUTE_MS) * MINUTE_MS
 }
 
-function shareOf(sorted: readonly number[], share: number): number | null {
+function percentile(sorted: readonly number[], share: number): number | null {
   return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? null
 }

@@ -7,16 +7,16 @@ import { CarillonError, type ErrorCode } from '../src/errors.ts'
 import type { HttpClient } from '../src/http/client.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
 import { callEach } from './bulk.ts'
-import { BY_HAND, knownOptions } from './draft.ts'
+import { currentOptions, MANUAL_TAG } from './draft.ts'
 import { errorOf } from './mesh.ts'
-import { counted, numberText } from './words.ts'
+import { numberText, pluralize } from './words.ts'
 
 type Calls = Pick<HttpClient, 'each' | 'retry' | 'task' | 'scheduleEach'>
 
 /** Computes the retry's payload from the task's payload. */
-export type Edit = (payload: unknown) => unknown
+export type PayloadEdit = (payload: unknown) => unknown
 
-export interface Driven {
+export interface RedriveResult {
   /** The runs that were retried. */
   readonly started: readonly RunView[]
   /** The runs that needed no retry, for example because someone else retried them first. */
@@ -27,9 +27,13 @@ export interface Driven {
 }
 
 /** These error codes mean that the run is no longer failed. They do not count as rejections. */
-const WELL: ReadonlySet<string> = new Set<ErrorCode>(['CONFLICT', 'NOT_FOUND'])
+const RESOLVED_CODES: ReadonlySet<string> = new Set<ErrorCode>(['CONFLICT', 'NOT_FOUND'])
 
-export async function redrive(calls: Calls, runs: readonly RunView[], edit?: Edit): Promise<Driven> {
+export async function redrive(
+  calls: Calls,
+  runs: readonly RunView[],
+  edit?: PayloadEdit,
+): Promise<RedriveResult> {
   const byId = new Map(runs.map(run => [run.id, run]))
   const refused = new Map<string, { readonly code: string; readonly message: string }>()
   if (edit === undefined) {
@@ -37,31 +41,31 @@ export async function redrive(calls: Calls, runs: readonly RunView[], edit?: Edi
       for (const each of changed.refused) refused.set(each.id, each)
   } else {
     await callEach([...byId.keys()], id =>
-      driveEdited(calls, byId.get(id) as RunView, edit).catch((error: unknown) => {
+      retryWithEdit(calls, byId.get(id) as RunView, edit).catch((error: unknown) => {
         refused.set(id, errorOf(error))
       }),
     )
   }
-  const told = [...refused.values()].filter(({ code }) => !WELL.has(code))
+  const rejections = [...refused.values()].filter(({ code }) => !RESOLVED_CODES.has(code))
   return {
     started: [...byId.values()].filter(({ id }) => !refused.has(id)),
-    well: [...byId.values()].filter(({ id }) => WELL.has(refused.get(id)?.code ?? '')),
-    refused: told.length,
-    why: told[0]?.message,
+    well: [...byId.values()].filter(({ id }) => RESOLVED_CODES.has(refused.get(id)?.code ?? '')),
+    refused: rejections.length,
+    why: rejections[0]?.message,
   }
 }
 
 /** For example, '3 runs retried, 1 no longer needed a retry'. */
-export function drivenText({ started, well, refused, why }: Driven): string {
+export function redriveSummary({ started, well, refused, why }: RedriveResult): string {
   const parts = [
-    `${counted(started.length, 'run')} retried`,
+    `${pluralize(started.length, 'run')} retried`,
     ...(well.length === 0 ? [] : [`${numberText(well.length)} no longer needed a retry`]),
     ...(refused === 0 ? [] : [`${numberText(refused)} could not be retried: ${why}`]),
   ]
   return parts.join(', ')
 }
 
-async function driveEdited(calls: Calls, run: RunView, edit: Edit): Promise<void> {
+async function retryWithEdit(calls: Calls, run: RunView, edit: PayloadEdit): Promise<void> {
   const task = await calls.task(run.task)
   if (task === null) throw new CarillonError('NOT_FOUND', `Task ${run.task} has already finished.`)
   const payload = edit(task.payload)
@@ -69,14 +73,22 @@ async function driveEdited(calls: Calls, run: RunView, edit: Edit): Promise<void
     await calls.retry(task.id, { payload })
     return
   }
-  const [answer] = await calls.scheduleEach([standIn(task, payload)])
+  const [answer] = await calls.scheduleEach([oneShotCopy(task, payload)])
   if (answer !== undefined && 'error' in answer)
     throw new CarillonError('INVALID', answer.error.message, answer.error)
 }
 
 /** Builds a one-shot task that runs immediately with the task's handler and policies. */
-function standIn(task: TaskView, payload: unknown): object {
-  const { name, guarantee, precision, priority, retry, timeout, keep, tags = [] } = knownOptions(task)
-  const own = { guarantee, precision, priority, retry, timeout, keep, tags: [...new Set([...tags, BY_HAND])] }
+function oneShotCopy(task: TaskView, payload: unknown): object {
+  const { name, guarantee, precision, priority, retry, timeout, keep, tags = [] } = currentOptions(task)
+  const own = {
+    guarantee,
+    precision,
+    priority,
+    retry,
+    timeout,
+    keep,
+    tags: [...new Set([...tags, MANUAL_TAG])],
+  }
   return { name, payload, ...own }
 }

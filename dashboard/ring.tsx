@@ -3,11 +3,11 @@
 import type { JSX } from 'preact'
 import type { RingView } from '../src/model/task/views.ts'
 import { arcPath, arcsOf } from './arcs.ts'
-import { counted } from './words.ts'
+import { pluralize } from './words.ts'
 
 /** Returns the colour of the node at this index. All nodes have the same role, so they use shades of one colour. */
-export function toneOf(place: number, count: number): string {
-  const share = count < 2 ? 100 : 100 - (place / (count - 1)) * 72
+export function nodeColour(index: number, count: number): string {
+  const share = count < 2 ? 100 : 100 - (index / (count - 1)) * 72
   return `color-mix(in srgb, var(--bronze) ${Math.round(share)}%, var(--card))`
 }
 
@@ -21,16 +21,16 @@ export function Ring({ ring }: { ring: RingView }): JSX.Element {
           key={from}
           d={arcPath(from / owners.length, to / owners.length)}
           class={owner === null ? 'nobody' : ''}
-          style={owner === null ? {} : { fill: toneOf(owner, nodes.length) }}
+          style={owner === null ? {} : { fill: nodeColour(owner, nodes.length) }}
         />
       ))}
       <text class="count" y={2} text-anchor="middle">
-        {counted(live, 'node')}
+        {pluralize(live, 'node')}
       </text>
       <text y={18} text-anchor="middle">
         {live < nodes.length
           ? `${nodes.length - live} unreachable`
-          : counted(Math.min(replicas, nodes.length), 'replica')}
+          : pluralize(Math.min(replicas, nodes.length), 'replica')}
       </text>
     </svg>
   )

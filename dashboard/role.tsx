@@ -9,11 +9,11 @@ import { useLoaded, useMesh } from './mesh.ts'
 const RoleContext = createContext<Role>('viewer')
 
 /** Returns true if the user has at least this role. Pass the role that the HTTP route requires. */
-export function useMay(needs: Role): boolean {
+export function useHasRole(needs: Role): boolean {
   return ROLES.indexOf(useContext(RoleContext)) >= ROLES.indexOf(needs)
 }
 
-export function Signed({ children }: { children: ComponentChildren }): JSX.Element {
+export function RoleProvider({ children }: { children: ComponentChildren }): JSX.Element {
   const mesh = useMesh()
   const { value, error } = useLoaded('caller', signal => mesh.calls.caller({ signal }), 60_000)
   // Earlier versions do not report a role. Show all actions and let the node reject the forbidden ones.

@@ -11,16 +11,16 @@ import type { MeshEvent } from '../src/model/wire/events.ts'
 import { Attempts } from './attempts.tsx'
 import { Mark } from './marks.tsx'
 import { useLoaded, useMesh } from './mesh.ts'
-import { OtherPayload } from './other-payload.tsx'
+import { EditPayloadDialog } from './other-payload.tsx'
 import { outcomeOf } from './outcomes.ts'
-import { CallButton, Trouble } from './parts.tsx'
-import { useMay } from './role.tsx'
-import { explained, storyOf } from './story.ts'
-import { dateText, lengthText, secondsText, shortJson } from './words.ts'
+import { CallButton, ErrorBanner } from './parts.tsx'
+import { useHasRole } from './role.tsx'
+import { describeExplanation, describeRun } from './story.ts'
+import { dateText, formatDuration, secondsText, shortJson } from './words.ts'
 
-const STEPS_SEEN = 50
+const STEPS_SHOWN = 50
 
-export function RunStory({
+export function RunDetails({
   run,
   task,
   now,
@@ -34,24 +34,24 @@ export function RunStory({
   const { calls } = useMesh()
   const { id, scheduledAt, state, error, result, steps = [], progress } = run
   const isOpen = !isRunEnd(state)
-  const isOfRun = (event: MeshEvent): boolean => 'run' in event && event.run === id
+  const concernsRun = (event: MeshEvent): boolean => 'run' in event && event.run === id
   const { value: logs = [] } = useLoaded(
     `logs ${id}`,
     signal => calls.logs(id, { signal }),
     isOpen ? 3000 : 60_000,
-    isOfRun,
+    concernsRun,
   )
-  const { value: told } = useLoaded(
+  const { value: explanation } = useLoaded(
     `why ${id}`,
     signal => calls.explain(id, undefined, { signal }),
     isOpen ? 5000 : 60_000,
-    isOfRun,
+    concernsRun,
   )
   // The explanation is stale if the run's state has changed since it was fetched.
-  const isKnown = told?.run?.state === state
-  const isTwice = told?.reasons.some(({ code }) => code === 'ran-twice') === true
+  const isCurrent = explanation?.run?.state === state
+  const isTwice = explanation?.reasons.some(({ code }) => code === 'ran-twice') === true
   const outcome = isTwice && state === 'completed' ? 'twice' : outcomeOf(run, task?.policy.precision)
-  const isOver = state === 'failed' || state === 'unknown'
+  const hasFailed = state === 'failed' || state === 'unknown'
   return (
     <section aria-labelledby="run">
       <h2 id="run">
@@ -60,12 +60,14 @@ export function RunStory({
       <div class="card">
         <p class="why">
           <Mark outcome={outcome} />{' '}
-          {told !== undefined && isKnown ? explained({ ...told, run }, task, now) : storyOf(run, task, now)}
+          {explanation !== undefined && isCurrent
+            ? describeExplanation({ ...explanation, run }, task, now)
+            : describeRun(run, task, now)}
         </p>
-        {told !== undefined && told.attempts.length > 1 && (
-          <Attempts at={scheduledAt} attempts={told.attempts} now={now} />
+        {explanation !== undefined && explanation.attempts.length > 1 && (
+          <Attempts at={scheduledAt} attempts={explanation.attempts} now={now} />
         )}
-        {isOver && <Again run={run} task={task} again={again} />}
+        {hasFailed && <RetryButtons run={run} task={task} again={again} />}
         {isOpen && (
           <p class="acts">
             {run.held !== undefined && (
@@ -87,7 +89,7 @@ export function RunStory({
           <>
             <h3>Steps</h3>
             <ol class="steps">
-              {steps.slice(-STEPS_SEEN).map((step, i) => (
+              {steps.slice(-STEPS_SHOWN).map((step, i) => (
                 <Step key={`${step.name} ${i}`} step={step} now={now} />
               ))}
             </ol>
@@ -123,7 +125,7 @@ export function RunStory({
   )
 }
 
-function Again({
+function RetryButtons({
   run,
   task,
   again,
@@ -133,26 +135,26 @@ function Again({
   again: () => void
 }): JSX.Element | null {
   const { calls } = useMesh()
-  const mayStepIn = useMay('operator')
-  const [isAsked, setAsked] = useState(false)
-  if (!mayStepIn) return null
+  const isOperator = useHasRole('operator')
+  const [isEditing, setEditing] = useState(false)
+  if (!isOperator) return null
   return (
     <p class="acts">
       <CallButton needs="operator" call={() => calls.retry(run.id)} done="Run retried" then={again}>
         Retry run
       </CallButton>
       {task !== null && (
-        <button type="button" onClick={() => setAsked(true)}>
+        <button type="button" onClick={() => setEditing(true)}>
           Edit and retry
         </button>
       )}
-      {isAsked && <OtherPayload runs={[run]} closed={() => setAsked(false)} driven={again} />}
+      {isEditing && <EditPayloadDialog runs={[run]} closed={() => setEditing(false)} driven={again} />}
     </p>
   )
 }
 
 /** Explains a time that has no run: a future occurrence, a skipped one, or a time outside the schedule. */
-export function InstantStory({
+export function OccurrenceDetails({
   id,
   at,
   task,
@@ -172,12 +174,12 @@ export function InstantStory({
   return (
     <section aria-labelledby="run">
       <h2 id="run">{dateText(at, now)}</h2>
-      <Trouble error={error} again={again} />
+      <ErrorBanner error={error} again={again} />
       {value !== undefined && (
         <div class="card">
           <p class="why">
             <Mark outcome={value.verdict === 'will-run' ? 'next' : 'none'} word="" />{' '}
-            {explained(value, task, now)}
+            {describeExplanation(value, task, now)}
           </p>
         </div>
       )}
@@ -211,7 +213,7 @@ function Step({ step, now }: { step: StepView; now: number }): JSX.Element {
       <b>{words}</b>
       <span class="soft">
         {endedAt !== null && secondsText(endedAt)}
-        {ms !== undefined && `, took ${lengthText(ms)}`}
+        {ms !== undefined && `, took ${formatDuration(ms)}`}
         {attempt > 1 && `, attempt ${attempt}`}
         {step.unasked === true && ', no longer called by the handler'}
         {step.bytes !== undefined && `, ${step.bytes} bytes`}

@@ -6,26 +6,26 @@ import { shortNode } from '../src/lib/text.ts'
 import { RUN_ENDS } from '../src/model/task/states.ts'
 import type { RunCount, RunView } from '../src/model/task/views.ts'
 import { Chart } from './chart.tsx'
-import { type Column, Head } from './columns.tsx'
-import { endsText } from './ends.ts'
+import { type Column, TableHead } from './columns.tsx'
+import { outcomeSummary } from './ends.ts'
 import { ErrorCard } from './error-card.tsx'
 import { errorGroups } from './error-groups.ts'
 import { Filters, setFilter } from './filters.tsx'
-import { isOfCrontab, labelOf } from './labels.ts'
+import { isCrontabTask, labelOf } from './labels.ts'
 import { Mark } from './marks.tsx'
 import { type Page, useLoaded, useMesh } from './mesh.ts'
 import { latenessOf, outcomeOf } from './outcomes.ts'
-import { Loading, Trouble, useNow } from './parts.tsx'
+import { ErrorBanner, Loading, useNow } from './parts.tsx'
 import { PERIODS, periodOf } from './periods.ts'
-import { hrefOf, type Place } from './place.ts'
-import { clockText, dateText, lengthText, nodeText, numberText, shortJson } from './words.ts'
+import { hrefOf, type Route } from './place.ts'
+import { clockText, dateText, formatDuration, nodeText, numberText, shortJson } from './words.ts'
 
-const PAGE = 50
-const FAILURES_SEEN = 1000
-const COMMANDS_SEEN = 1000
+const PAGE_SIZE = 50
+const FAILURES_LOADED = 1000
+const COMMANDS_LOADED = 1000
 const HOUR_MS = 3_600_000
 
-export function Runs({ place }: { place: Place }): JSX.Element {
+export function Runs({ place }: { place: Route }): JSX.Element {
   const mesh = useMesh()
   const now = useNow(10_000)
   const { state = '', task = '', name = '', tag = '', node = '' } = place.query
@@ -40,18 +40,18 @@ export function Runs({ place }: { place: Place }): JSX.Element {
       const period = { since: String(since), ...(until !== undefined && { until: String(until) }) }
       const own = Object.entries({ state, task, name, tag, node }).filter(([, text]) => text !== '')
       const endedAs = (end: string): Promise<Page<RunView>> =>
-        mesh.history({ ...period, state: end, retried: 'false' }, FAILURES_SEEN, undefined, signal)
+        mesh.history({ ...period, state: end, retried: 'false' }, FAILURES_LOADED, undefined, signal)
       const [listed, failures, lost, counts] = await Promise.all([
-        mesh.history({ ...period, ...Object.fromEntries(own) }, PAGE * count, undefined, signal),
+        mesh.history({ ...period, ...Object.fromEntries(own) }, PAGE_SIZE * count, undefined, signal),
         endedAs('failed'),
         endedAs('unknown'),
         mesh.counts(period, signal),
       ])
       // A run has only its task's ID, so fetch the tasks to label crontab runs with their commands.
-      const isNamed = !listed.items.some(run => isOfCrontab(run.task))
+      const isNamed = !listed.items.some(run => isCrontabTask(run.task))
       const commands = isNamed
         ? []
-        : (await mesh.tasks({ name: 'command' }, COMMANDS_SEEN, undefined, signal)).items
+        : (await mesh.tasks({ name: 'command' }, COMMANDS_LOADED, undefined, signal)).items
       const labels = new Map(commands.map(task => [task.id, labelOf(task)]))
       const isWhole = failures.after === null && lost.after === null
       // Sort again, because runs can finish during the query and because two lists are merged.
@@ -65,11 +65,11 @@ export function Runs({ place }: { place: Place }): JSX.Element {
   // The failures that the user has just retried. They are hidden without waiting for the next reload.
   const [driven, setDriven] = useState<ReadonlySet<string>>(new Set())
   const groups = useMemo(
-    () => errorGroups((value?.failures ?? []).filter(run => !driven.has(endOf(run)))),
+    () => errorGroups((value?.failures ?? []).filter(run => !driven.has(outcomeKey(run)))),
     [value, driven],
   )
-  const drive = (runs: readonly RunView[]): void => {
-    setDriven(before => new Set([...before, ...runs.map(endOf)]))
+  const markRetried = (runs: readonly RunView[]): void => {
+    setDriven(before => new Set([...before, ...runs.map(outcomeKey)]))
     again()
   }
   return (
@@ -77,7 +77,7 @@ export function Runs({ place }: { place: Place }): JSX.Element {
       <h1>
         {value === undefined
           ? 'Runs'
-          : `${PERIODS.find(({ id }) => id === when)?.words ?? `Since ${clockText(value.since)}`}, ${endsText(value.counts, groups, value.isWhole)}`}
+          : `${PERIODS.find(({ id }) => id === when)?.words ?? `Since ${clockText(value.since)}`}, ${outcomeSummary(value.counts, groups, value.isWhole)}`}
       </h1>
       <nav aria-label="Period">
         {PERIODS.map(({ id, title }) => (
@@ -90,10 +90,10 @@ export function Runs({ place }: { place: Place }): JSX.Element {
           </a>
         ))}
       </nav>
-      <Trouble error={error} at={at} again={again} />
+      <ErrorBanner error={error} at={at} again={again} />
       {value === undefined && <Loading error={error} />}
       {value !== undefined && value.counts.length > 0 && (
-        <Hours counts={value.counts} since={value.since} until={value.until ?? now} />
+        <HourlyChart counts={value.counts} since={value.since} until={value.until ?? now} />
       )}
       {groups.length > 0 && (
         <section aria-labelledby="errors">
@@ -102,12 +102,12 @@ export function Runs({ place }: { place: Place }): JSX.Element {
             <span>
               {value?.isWhole === true
                 ? 'grouped by error'
-                : `latest ${numberText(FAILURES_SEEN)}, grouped by error`}
+                : `latest ${numberText(FAILURES_LOADED)}, grouped by error`}
             </span>
           </h2>
           <ul class="errors">
             {groups.map(group => (
-              <ErrorCard key={group.key} group={group} now={now} driven={drive} />
+              <ErrorCard key={group.key} group={group} now={now} driven={markRetried} />
             ))}
           </ul>
         </section>
@@ -132,7 +132,7 @@ export function Runs({ place }: { place: Place }): JSX.Element {
         {value !== undefined && value.listed.items.length > 0 && (
           <Table runs={value.listed.items} labels={value.labels} now={now} />
         )}
-        {value?.listed.after != null && PAGE * count < 1000 && (
+        {value?.listed.after != null && PAGE_SIZE * count < 1000 && (
           <p class="more">
             <button type="button" onClick={() => setPages({ key, count: count + 1 })}>
               Show more
@@ -148,12 +148,12 @@ function newestFirst(a: RunView, b: RunView): number {
   return (b.endedAt ?? b.scheduledAt) - (a.endedAt ?? a.scheduledAt)
 }
 
-function endOf({ id, endedAt }: RunView): string {
+function outcomeKey({ id, endedAt }: RunView): string {
   return `${id} ${endedAt}`
 }
 
 /** Also offers the node named in the URL, even if that node has left the mesh. */
-function NodeFilter({ place }: { place: Place }): JSX.Element | null {
+function NodeFilter({ place }: { place: Route }): JSX.Element | null {
   const { calls } = useMesh()
   const { node = '' } = place.query
   const { value = [] } = useLoaded(
@@ -181,9 +181,9 @@ function NodeFilter({ place }: { place: Place }): JSX.Element | null {
   )
 }
 
-const LOST = ['failed', 'missed', 'unknown'] as const
+const UNSUCCESSFUL_STATES = ['failed', 'missed', 'unknown'] as const
 
-function Hours({
+function HourlyChart({
   counts,
   since,
   until,
@@ -200,7 +200,7 @@ function Hours({
       (all, each) => all + ends.reduce((own, end) => own + Number(each[end]), 0),
       0,
     )
-  const failed = at.map(hour => sum(hour, LOST) || null)
+  const failed = at.map(hour => sum(hour, UNSUCCESSFUL_STATES) || null)
   return (
     <section class="card" aria-labelledby="hours">
       <h2 id="hours">Runs per hour</h2>
@@ -239,10 +239,10 @@ function Table({
 }): JSX.Element {
   return (
     <table class="tasks past-runs">
-      <Head columns={COLUMNS} />
+      <TableHead columns={COLUMNS} />
       <tbody>
         {runs.map(run => (
-          <Row key={endOf(run)} run={run} label={labels.get(run.task) ?? run.task} now={now} />
+          <Row key={outcomeKey(run)} run={run} label={labels.get(run.task) ?? run.task} now={now} />
         ))}
       </tbody>
     </table>
@@ -252,7 +252,7 @@ function Table({
 function Row({ run, label, now }: { run: RunView; label: string; now: number }): JSX.Element {
   const { id, task, name, node, state, error, result, scheduledAt, startedAt, endedAt } = run
   const outcome = outcomeOf(run)
-  const told = error?.message ?? (result == null ? '' : shortJson(result, 120))
+  const resultText = error?.message ?? (result == null ? '' : shortJson(result, 120))
   return (
     <tr>
       <td class="ended soft">{dateText(endedAt ?? scheduledAt, now)}</td>
@@ -264,7 +264,7 @@ function Row({ run, label, now }: { run: RunView; label: string; now: number }):
       <td class="state">
         <Mark
           outcome={outcome}
-          word={outcome === 'late' ? `${lengthText(latenessOf(run) ?? 0)} late` : state}
+          word={outcome === 'late' ? `${formatDuration(latenessOf(run) ?? 0)} late` : state}
           isNamed
         />
       </td>
@@ -272,11 +272,11 @@ function Row({ run, label, now }: { run: RunView; label: string; now: number }):
       <td class="node soft" title={node}>
         {node === undefined ? '' : nodeText(node, run.worker)}
       </td>
-      <td class={error === undefined ? 'result soft' : 'result'} title={told}>
-        {told}
+      <td class={error === undefined ? 'result soft' : 'result'} title={resultText}>
+        {resultText}
       </td>
       <td class="end soft">
-        {startedAt === null || endedAt === null ? '' : lengthText(endedAt - startedAt)}
+        {startedAt === null || endedAt === null ? '' : formatDuration(endedAt - startedAt)}
       </td>
     </tr>
   )

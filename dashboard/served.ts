@@ -8,4 +8,4 @@ export const SIGN_IN = (document.documentElement.dataset.signIn ?? 'file') as Si
 export const IS_IN_APP = SIGN_IN === 'app' || SIGN_IN === 'mounted'
 
 /** The API's base URL is the dashboard's own URL, including any path prefix from an application or proxy. */
-export const BASE = location.origin + location.pathname.replace(/\/+$/, '')
+export const BASE_URL = location.origin + location.pathname.replace(/\/+$/, '')

@@ -4,35 +4,35 @@
  * left to the browser's password manager (see sign-in.tsx).
  */
 
-const NAME = 'carillon-token'
+const TOKEN_KEY = 'carillon-token'
 
-const others = new BroadcastChannel(NAME)
-others.onmessage = ({ data }: MessageEvent<unknown>) => {
-  const token = sessionStorage.getItem(NAME)
-  if (data === 'token?' && token !== null) others.postMessage({ token })
+const tabChannel = new BroadcastChannel(TOKEN_KEY)
+tabChannel.onmessage = ({ data }: MessageEvent<unknown>) => {
+  const token = sessionStorage.getItem(TOKEN_KEY)
+  if (data === 'token?' && token !== null) tabChannel.postMessage({ token })
 }
 
-export function tokenOfTab(): string | undefined {
-  return sessionStorage.getItem(NAME) ?? undefined
+export function storedToken(): string | undefined {
+  return sessionStorage.getItem(TOKEN_KEY) ?? undefined
 }
 
-export function keepToken(token: string): void {
-  sessionStorage.setItem(NAME, token)
+export function storeToken(token: string): void {
+  sessionStorage.setItem(TOKEN_KEY, token)
 }
 
 export function forgetToken(): void {
-  sessionStorage.removeItem(NAME)
+  sessionStorage.removeItem(TOKEN_KEY)
 }
 
 /** Resolves with undefined if no other tab shares a token within `waitMs`. */
-export function tokenOfOthers(waitMs = 150): Promise<string | undefined> {
+export function requestTokenFromTabs(waitMs = 150): Promise<string | undefined> {
   const { promise, resolve } = Promise.withResolvers<string | undefined>()
-  const heard = ({ data }: MessageEvent<unknown>): void => {
+  const onMessage = ({ data }: MessageEvent<unknown>): void => {
     const { token } = (data ?? {}) as { token?: unknown }
     if (typeof token === 'string') resolve(token)
   }
-  others.addEventListener('message', heard)
-  others.postMessage('token?')
+  tabChannel.addEventListener('message', onMessage)
+  tabChannel.postMessage('token?')
   setTimeout(() => resolve(undefined), waitMs)
-  return promise.finally(() => others.removeEventListener('message', heard))
+  return promise.finally(() => tabChannel.removeEventListener('message', onMessage))
 }

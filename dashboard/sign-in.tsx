@@ -4,10 +4,10 @@ import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { Bell } from './bell.tsx'
 import { errorOf, Mesh } from './mesh.ts'
-import { BASE, SIGN_IN } from './served.ts'
+import { BASE_URL, SIGN_IN } from './served.ts'
 
 /** Hints on where to find the token. A node that uses a database has no token file. */
-const WHERE = {
+const TOKEN_HINTS = {
   file: (
     <>
       The token is in the node's data directory: <code>cat carillon-data/TOKEN</code>.
@@ -45,13 +45,13 @@ export function SignInElsewhere(): JSX.Element {
 export function SignIn({ why, signedIn }: { why: string; signedIn: (token: string) => void }): JSX.Element {
   const [problem, setProblem] = useState(why)
   const [isBusy, setBusy] = useState(false)
-  const sent = async (event: SubmitEvent): Promise<void> => {
+  const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault()
     const token = String(new FormData(event.currentTarget as HTMLFormElement).get('token')).trim()
     if (token === '') return setProblem('Type or paste the token first.')
     setBusy(true)
     try {
-      await new Mesh(BASE, token).calls.status()
+      await new Mesh(BASE_URL, token).calls.status()
       signedIn(token)
     } catch (error) {
       const { code, message } = errorOf(error)
@@ -61,7 +61,7 @@ export function SignIn({ why, signedIn }: { why: string; signedIn: (token: strin
   }
   return (
     <main class="sign-in">
-      <form onSubmit={event => void sent(event)}>
+      <form onSubmit={event => void submit(event)}>
         <h1>
           <Bell /> Carillon
         </h1>
@@ -92,7 +92,7 @@ export function SignIn({ why, signedIn }: { why: string; signedIn: (token: strin
           Sign in
         </button>
         <p id="where" class="soft">
-          {SIGN_IN !== 'app' && WHERE[SIGN_IN]} To create a personal access key, run{' '}
+          {SIGN_IN !== 'app' && TOKEN_HINTS[SIGN_IN]} To create a personal access key, run{' '}
           <code>carillon keys add</code>.
         </p>
       </form>

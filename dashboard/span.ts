@@ -9,7 +9,7 @@ export interface Span {
 const SPAN_MS_MIN = 0.5
 const [SECOND, MINUTE, HOUR, DAY] = [1000, 60_000, 3_600_000, 86_400_000]
 /** Natural tick intervals of one second and longer. */
-const STEPS: readonly number[] = [
+const TICK_INTERVALS: readonly number[] = [
   ...[1, 2, 5, 10, 15, 30].map(count => count * SECOND),
   ...[1, 2, 5, 10, 15, 30].map(count => count * MINUTE),
   ...[1, 2, 3, 6, 12].map(count => count * HOUR),
@@ -26,7 +26,7 @@ export function ticksOf({ from, to }: Span, widthPx: number, labelPx = 90): numb
 }
 
 function stepOf(least: number): number {
-  const known = least > SECOND / 2 ? STEPS.find(step => step >= least) : undefined
+  const known = least > SECOND / 2 ? TICK_INTERVALS.find(step => step >= least) : undefined
   if (known !== undefined) return known
   const power = 10 ** Math.floor(Math.log10(least))
   return ([1, 2, 5, 10].find(each => each * power >= least) ?? 10) * power
@@ -61,7 +61,7 @@ export function within({ from, to }: Span, bounds: Span): Span {
  * Assigns each item the first free track, so that overlapping items are stacked. The items must be sorted by start. An
  * item without an end occupies no space.
  */
-export function tracksOf(
+export function assignTracks(
   items: ReadonlyArray<{ readonly from: number; readonly to?: number | undefined }>,
 ): number[] {
   const freeAt: number[] = []

@@ -6,28 +6,28 @@ import { CarillonError } from '../src/errors.ts'
 import { nearest } from '../src/lib/nearest.ts'
 import type { TaskView } from '../src/model/task/views.ts'
 import { isWhen } from '../src/model/task/when.ts'
-import { calendars, instantsOf, learnCalendars } from './calendars.ts'
-import { Coming } from './coming.tsx'
+import { calendars, effectiveRecurrence, refreshCalendars } from './calendars.ts'
+import { UpcomingOccurrences } from './coming.tsx'
 import {
-  type Checked,
-  checked,
   type Draft,
+  type DraftValidation,
   draftOf,
   emptyDraft,
   type Field,
   fieldOf,
   isRecurring,
+  validateDraft,
   type When,
 } from './draft.ts'
-import { errorOf, ONCE, useLoaded, useMesh } from './mesh.ts'
-import { isOfProgram, ProgramNote } from './origin.tsx'
-import { Trouble, useNow, useSay } from './parts.tsx'
+import { errorOf, LOAD_ONCE, useLoaded, useMesh } from './mesh.ts'
+import { DefinedInCodeNote, isDefinedInCode } from './origin.tsx'
+import { ErrorBanner, useNotify, useNow } from './parts.tsx'
 import { hrefOf } from './place.ts'
-import { useMay } from './role.tsx'
+import { useHasRole } from './role.tsx'
 import { goTo } from './use-place.ts'
 import { MISFIRE, OVERLAP, scheduleInWords } from './words.ts'
 
-const INSTANTS = 8
+const PREVIEW_COUNT = 8
 
 /** Edits the task `id`, or creates a task if `id` is undefined. `like` is the ID of a task to copy. */
 export function TaskForm({ id, like }: { id: string | undefined; like: string | undefined }): JSX.Element {
@@ -39,17 +39,17 @@ export function TaskForm({ id, like }: { id: string | undefined; like: string | 
       const [status, task] = await Promise.all([
         mesh.calls.status({ signal }),
         from === undefined ? null : mesh.calls.task(from, { signal }),
-        learnCalendars(mesh.calls),
+        refreshCalendars(mesh.calls),
       ])
       return { handlers: status.handlers, task }
     },
-    ONCE,
+    LOAD_ONCE,
   )
   if (value === undefined || (from !== undefined && value.task === null))
     return (
       <main>
         <h1>{from ?? 'New task'}</h1>
-        <Trouble error={error} again={again} />
+        <ErrorBanner error={error} again={again} />
         {value !== undefined && <p class="soft nothing">This task does not exist or has finished.</p>}
       </main>
     )
@@ -75,32 +75,32 @@ function Form({
   handlers: readonly string[]
 }): JSX.Element {
   const { calls } = useMesh()
-  const say = useSay()
+  const notify = useNotify()
   const now = useNow()
   const [draft, setDraft] = useState(first)
-  const [refused, setRefused] = useState<CarillonError | undefined>()
+  const [saveError, setSaveError] = useState<CarillonError | undefined>()
   const [isBusy, setBusy] = useState(false)
   const form = useRef<HTMLFormElement>(null)
-  const result = useMemo(() => checked(draft, task, Date.now()), [draft, task])
-  const problem = refused ?? result.error
-  const may = useMay('worker')
-  const isMisplaced = problem !== undefined && fieldOf(problem) === undefined
+  const result = useMemo(() => validateDraft(draft, task, Date.now()), [draft, task])
+  const problem = saveError ?? result.error
+  const canSchedule = useHasRole('worker')
+  const isFormError = problem !== undefined && fieldOf(problem) === undefined
   const parts: FormParts = {
     draft,
     problem,
     set: (field, value) => {
       setDraft(before => ({ ...before, [field]: value }))
-      setRefused(undefined)
+      setSaveError(undefined)
     },
   }
   // Focus the invalid field after a failed save.
   useEffect(() => {
-    if (refused !== undefined) form.current?.querySelector<HTMLElement>('[aria-invalid=true]')?.focus()
-  }, [refused])
+    if (saveError !== undefined) form.current?.querySelector<HTMLElement>('[aria-invalid=true]')?.focus()
+  }, [saveError])
   const save = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault()
-    const { options, error } = checked(draft, task, Date.now(), true)
-    if (options === undefined) return setRefused(error)
+    const { options, error } = validateDraft(draft, task, Date.now(), true)
+    if (options === undefined) return setSaveError(error)
     if (isBusy) return
     setBusy(true)
     try {
@@ -115,10 +115,10 @@ function Form({
       const [answer] = await calls.scheduleEach([options])
       if (answer === undefined) throw new CarillonError('UNREACHABLE', 'The node did not respond.')
       if ('error' in answer) throw new CarillonError('INVALID', answer.error.message, answer.error)
-      say(task === undefined ? 'Task created' : 'Task saved')
+      notify(task === undefined ? 'Task created' : 'Task saved')
       goTo(hrefOf('tasks', answer.id))
     } catch (error) {
-      setRefused(errorOf(error))
+      setSaveError(errorOf(error))
     }
     setBusy(false)
   }
@@ -131,24 +131,24 @@ function Form({
           </a>
         </p>
         <h1>{task === undefined ? 'New task' : `Edit ${task.id}`}</h1>
-        {task !== undefined && isOfProgram(task) && <ProgramNote task={task} />}
+        {task !== undefined && isDefinedInCode(task) && <DefinedInCodeNote task={task} />}
       </header>
       <form ref={form} class="fields" noValidate onSubmit={event => void save(event)}>
-        <What parts={parts} handlers={handlers} isNew={task === undefined} />
-        <Times parts={parts} />
+        <TaskFields parts={parts} handlers={handlers} isNew={task === undefined} />
+        <ScheduleFields parts={parts} />
         <aside>
           <Preview result={result} now={now} id={draft.id} />
         </aside>
         <Retries parts={parts} />
-        <More parts={parts} isNew={task === undefined} />
-        {isMisplaced && (
+        <AdvancedFields parts={parts} isNew={task === undefined} />
+        {isFormError && (
           <p class="bad" role="alert">
             {problem.message}
           </p>
         )}
         <div class="acts">
-          {!may && <p class="soft">Your role is read-only and cannot schedule tasks.</p>}
-          {may && (
+          {!canSchedule && <p class="soft">Your role is read-only and cannot schedule tasks.</p>}
+          {canSchedule && (
             <button type="submit" class="main" aria-busy={isBusy}>
               {task === undefined ? 'Create task' : 'Save'}
             </button>
@@ -162,7 +162,7 @@ function Form({
   )
 }
 
-function What({
+function TaskFields({
   parts,
   handlers,
   isNew,
@@ -198,7 +198,7 @@ function What({
   )
 }
 
-const WAYS: readonly { readonly when: When; readonly title: string }[] = [
+const SCHEDULE_KINDS: readonly { readonly when: When; readonly title: string }[] = [
   { when: 'cron', title: 'Cron' },
   { when: 'rrule', title: 'RRULE' },
   { when: 'every', title: 'Interval' },
@@ -216,7 +216,7 @@ const PATTERNS = [
   ['0 6 1 * *', 'monthly on the 1st at 06:00'],
 ] as const
 
-function Times({ parts }: { parts: FormParts }): JSX.Element {
+function ScheduleFields({ parts }: { parts: FormParts }): JSX.Element {
   const { draft, set } = parts
   const { when } = draft
   const isLocal = when === 'cron' || when === 'rrule'
@@ -227,7 +227,7 @@ function Times({ parts }: { parts: FormParts }): JSX.Element {
     <fieldset>
       <legend>Schedule</legend>
       <div class="ways" role="radiogroup" aria-label="Schedule type">
-        {WAYS.map(way => (
+        {SCHEDULE_KINDS.map(way => (
           <label key={way.when}>
             <input
               type="radio"
@@ -379,12 +379,21 @@ function Retries({ parts }: { parts: FormParts }): JSX.Element {
   )
 }
 
-function More({ parts, isNew }: { parts: FormParts; isNew: boolean }): JSX.Element {
+function AdvancedFields({ parts, isNew }: { parts: FormParts; isNew: boolean }): JSX.Element {
   const { draft, problem } = parts
   const at = problem === undefined ? undefined : fieldOf(problem)
-  const isHere = ['timeout', 'misfire', 'overlap', 'guarantee', 'precision', 'priority', 'tags', 'keep']
+  const advancedFields = [
+    'timeout',
+    'misfire',
+    'overlap',
+    'guarantee',
+    'precision',
+    'priority',
+    'tags',
+    'keep',
+  ]
   return (
-    <details open={at !== undefined && isHere.includes(at)}>
+    <details open={at !== undefined && advancedFields.includes(at)}>
       <summary>Advanced: timeout, overlap, tags</summary>
       <div class="pair">
         <Text parts={parts} field="timeout" label="Timeout per attempt" placeholder="none" />
@@ -485,7 +494,7 @@ function Choice({
   )
 }
 
-function Preview({ result, now, id }: { result: Checked; now: number; id: string }): JSX.Element {
+function Preview({ result, now, id }: { result: DraftValidation; now: number; id: string }): JSX.Element {
   // Keep showing the last valid schedule while the user types.
   const latest = useRef(result.defined)
   latest.current = result.defined ?? latest.current
@@ -493,11 +502,11 @@ function Preview({ result, now, id }: { result: Checked; now: number; id: string
   const instants = useMemo(() => {
     if (schedule === undefined || isWhen(schedule)) return []
     if (schedule.kind === 'at') return [schedule.at]
-    const recurrence = instantsOf(schedule, id)
+    const recurrence = effectiveRecurrence(schedule, id)
     const found: number[] = []
     for (let at = recurrence.next(Date.now()); at !== undefined; at = recurrence.next(at)) {
       found.push(at)
-      if (found.length === Math.min(INSTANTS, schedule.max ?? INSTANTS)) break
+      if (found.length === Math.min(PREVIEW_COUNT, schedule.max ?? PREVIEW_COUNT)) break
     }
     return found
   }, [schedule, id, Math.floor(now / 60_000)])
@@ -509,7 +518,7 @@ function Preview({ result, now, id }: { result: Checked; now: number; id: string
       )}
       <h2 id="preview">{schedule.kind === 'at' ? 'Scheduled time' : 'Upcoming runs'}</h2>
       <p class="why">{scheduleInWords(schedule, now)}</p>
-      {!isWhen(schedule) && <Coming schedule={schedule} instants={instants} now={now} />}
+      {!isWhen(schedule) && <UpcomingOccurrences schedule={schedule} instants={instants} now={now} />}
     </section>
   )
 }

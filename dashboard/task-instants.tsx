@@ -6,24 +6,24 @@
 import type { JSX } from 'preact'
 import type { Precision } from '../src/model/task/policy.ts'
 import type { RunView } from '../src/model/task/views.ts'
-import { AnotherInstant } from './another-instant.tsx'
+import { ExplainTimeForm } from './another-instant.tsx'
 import { Legend, Mark, Shape } from './marks.tsx'
 import { useLoaded, useMesh } from './mesh.ts'
 import { latenessOf, OUTCOMES, type Outcome, outcomeOf } from './outcomes.ts'
 import { useWidth } from './parts.tsx'
 import { hrefOf } from './place.ts'
-import { dateText, lengthText } from './words.ts'
+import { dateText, formatDuration } from './words.ts'
 
-const SHOWN = 40
-const COMING = 6
+const POINTS_MAX = 40
+const UPCOMING_MAX = 6
 /** The maximum number of retried runs that are checked for a lost attempt. */
-const ASKED = 8
-const LISTED = 8
+const EXPLAINED_RUNS_MAX = 8
+const LISTED_RUNS = 8
 const HEIGHT = 150
 const FLOOR = 116
 const LEFT = 44
 
-export function TaskInstants({
+export function TaskOccurrences({
   id,
   runs,
   next,
@@ -41,38 +41,38 @@ export function TaskInstants({
   precision: Precision | undefined
   now: number
 }): JSX.Element {
-  const [place, width] = useWidth<HTMLDivElement>()
-  const places = Math.max(6, Math.min(SHOWN, Math.floor((width - LEFT) / 18)))
-  const coming = next.slice(0, Math.min(COMING, Math.floor(places / 4)))
-  const shown = runs.slice(0, places - coming.length).reverse()
-  const step = (width - LEFT) / Math.max(12, shown.length + coming.length)
+  const [containerRef, width] = useWidth<HTMLDivElement>()
+  const places = Math.max(6, Math.min(POINTS_MAX, Math.floor((width - LEFT) / 18)))
+  const upcoming = next.slice(0, Math.min(UPCOMING_MAX, Math.floor(places / 4)))
+  const shown = runs.slice(0, places - upcoming.length).reverse()
+  const step = (width - LEFT) / Math.max(12, shown.length + upcoming.length)
   const nowX = LEFT + step * shown.length
   const top = Math.max(1000, ...shown.map(run => latenessOf(run) ?? 0))
   const yOf = (ms: number): number => FLOOR - (Math.log10(Math.max(1, ms)) / Math.log10(top * 1.5)) * 100
   const marks = [1, 10, 100, 1000, 60_000, 3_600_000, 86_400_000].filter(ms => ms <= top)
-  const twice = useTwice(shown)
+  const twice = useDuplicateStarts(shown)
   const outcome = (run: RunView): Outcome => (twice.has(run.id) ? 'twice' : outcomeOf(run, precision))
-  const seen = new Set<Outcome>([...shown.map(outcome), ...(coming.length > 0 ? (['next'] as const) : [])])
+  const seen = new Set<Outcome>([...shown.map(outcome), ...(upcoming.length > 0 ? (['next'] as const) : [])])
   const around = runs.findIndex(run => run.id === chosen?.id)
-  const from = Math.max(0, Math.min(around - 3, runs.length - LISTED))
+  const from = Math.max(0, Math.min(around - 3, runs.length - LISTED_RUNS))
   const oldest = shown[0]
-  const last = coming.at(-1) ?? (shown.length > 8 ? shown.at(-1)?.scheduledAt : undefined)
+  const last = upcoming.at(-1) ?? (shown.length > 8 ? shown.at(-1)?.scheduledAt : undefined)
   return (
     <section aria-labelledby="past">
       <h2 id="past">
         {shown.length < 2 ? 'Runs' : `Last ${shown.length} runs`}
-        {coming.length > 0 && shown.length > 1 && ' and upcoming runs'}{' '}
+        {upcoming.length > 0 && shown.length > 1 && ' and upcoming runs'}{' '}
         <span>scheduling lag and outcome</span>
       </h2>
       <div class="card">
-        <div ref={place}>
+        <div ref={containerRef}>
           {width > 0 && (
             <svg class="past" width={width} height={HEIGHT} aria-hidden="true">
               {marks.map(ms => (
                 <g key={ms}>
                   <line class="grid" x1={LEFT} x2={width} y1={yOf(ms)} y2={yOf(ms)} />
                   <text x={0} y={yOf(ms) + 4}>
-                    {lengthText(ms)}
+                    {formatDuration(ms)}
                   </text>
                 </g>
               ))}
@@ -87,7 +87,7 @@ export function TaskInstants({
                   </a>
                 )
               })}
-              {coming.length > 0 && (
+              {upcoming.length > 0 && (
                 <>
                   <line class="now" x1={nowX} x2={nowX} y1={4} y2={FLOOR + 8} />
                   <text class="ink" x={nowX} y={HEIGHT - 4} text-anchor="middle">
@@ -95,7 +95,7 @@ export function TaskInstants({
                   </text>
                 </>
               )}
-              {coming.map((at, i) => {
+              {upcoming.map((at, i) => {
                 const x = nowX + step * (i + 0.5)
                 return (
                   <a key={at} href={hrefOf('tasks', id, { at: String(at) })} tabindex={-1}>
@@ -112,7 +112,7 @@ export function TaskInstants({
                 </text>
               )}
               {last !== undefined && width > 560 && (
-                <text x={nowX + step * coming.length} y={HEIGHT - 4} text-anchor="end">
+                <text x={nowX + step * upcoming.length} y={HEIGHT - 4} text-anchor="end">
                   {dateText(last, now)}
                 </text>
               )}
@@ -121,7 +121,7 @@ export function TaskInstants({
         </div>
         <Legend outcomes={OUTCOMES.filter(outcome => seen.has(outcome)).reverse()} />
         <ol class="list runs">
-          {runs.slice(from, from + LISTED).map(run => {
+          {runs.slice(from, from + LISTED_RUNS).map(run => {
             const lateMs = latenessOf(run)
             const lasted =
               run.startedAt === null || run.endedAt === null ? undefined : run.endedAt - run.startedAt
@@ -134,8 +134,8 @@ export function TaskInstants({
                   {dateText(run.scheduledAt, now)}
                 </a>
                 <span>
-                  {lateMs !== undefined && lateMs >= 1000 && `${lengthText(lateMs)} late, `}
-                  {lasted !== undefined && `took ${lengthText(lasted)}`}
+                  {lateMs !== undefined && lateMs >= 1000 && `${formatDuration(lateMs)} late, `}
+                  {lasted !== undefined && `took ${formatDuration(lasted)}`}
                 </span>
                 <Mark outcome={outcome(run)} isNamed />
               </li>
@@ -145,7 +145,7 @@ export function TaskInstants({
         <p class="more">
           <a href={hrefOf('runs', undefined, { task: id, when: 'week' })}>All runs in the last 7 days</a>
         </p>
-        <AnotherInstant id={id} />
+        <ExplainTimeForm id={id} />
       </div>
     </section>
   )
@@ -155,11 +155,11 @@ export function TaskInstants({
  * Finds the runs that started twice because an attempt was lost. This needs `explain`, because a run records only its
  * attempt count.
  */
-function useTwice(runs: readonly RunView[]): ReadonlySet<string> {
+function useDuplicateStarts(runs: readonly RunView[]): ReadonlySet<string> {
   const { calls } = useMesh()
   const ids = runs
     .flatMap(({ id, attempt, endedAt }) => (attempt > 1 && endedAt !== null ? [id] : []))
-    .slice(-ASKED)
+    .slice(-EXPLAINED_RUNS_MAX)
   const { value = [] } = useLoaded(
     `twice ${ids.join()}`,
     signal =>

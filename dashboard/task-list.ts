@@ -25,20 +25,20 @@ export interface TaskRow {
   readonly failures: number
 }
 
-const PAGE = 500
+const PAGE_SIZE = 500
 /** The page size when more than one normal page of rows is needed. */
-const LARGE_PAGE = 1000
+const LARGE_PAGE_SIZE = 1000
 
 export class TaskList {
   readonly #mesh: Pick<Mesh, 'tasks'>
   readonly #filter: TasksFilter
-  readonly #given: string
-  readonly #part: string
-  readonly #changed: () => void
-  readonly #ended = new AbortController()
+  readonly #search: string
+  readonly #searchLowerCase: string
+  readonly #onChange: () => void
+  readonly #stopped = new AbortController()
   #after: string | undefined
   /** The tasks whose idempotency key equals the search text. A search by ID would miss them. */
-  #keyed: readonly TaskView[] | undefined
+  #keyMatches: readonly TaskView[] | undefined
   #reading: Promise<void> | undefined
   rows: TaskRow[] = []
   /** The number of tasks fetched, including those that do not match the search. */
@@ -49,16 +49,18 @@ export class TaskList {
   constructor(mesh: Pick<Mesh, 'tasks'>, filter: TasksFilter, part: string, changed: () => void) {
     this.#mesh = mesh
     this.#filter = filter
-    this.#given = part
-    this.#part = part.toLowerCase()
-    this.#changed = changed
+    this.#search = part
+    this.#searchLowerCase = part.toLowerCase()
+    this.#onChange = changed
   }
 
   /** Loads pages until the list has `count` rows or no tasks remain. */
   fill(count: number): Promise<void> {
     if (this.#reading !== undefined) return this.#reading.then(() => this.fill(count))
-    if (this.isWhole || this.rows.length >= count || this.#ended.signal.aborted) return Promise.resolve()
-    this.#reading = this.#readPage(count - this.rows.length > PAGE ? LARGE_PAGE : PAGE).finally(() => {
+    if (this.isWhole || this.rows.length >= count || this.#stopped.signal.aborted) return Promise.resolve()
+    this.#reading = this.#readPage(
+      count - this.rows.length > PAGE_SIZE ? LARGE_PAGE_SIZE : PAGE_SIZE,
+    ).finally(() => {
       this.#reading = undefined
     })
     return this.#reading.then(() => (this.error === undefined ? this.fill(count) : undefined))
@@ -71,48 +73,50 @@ export class TaskList {
     const { state } = this.#filter
     if (task === null || (state !== undefined && task.state !== state)) this.rows = this.rows.toSpliced(at, 1)
     else this.rows = this.rows.with(at, rowOf(task))
-    this.#order()
-    this.#changed()
+    this.#sortIfSmall()
+    this.#onChange()
   }
 
   stop(): void {
-    this.#ended.abort()
+    this.#stopped.abort()
   }
 
   /** Sorts a list that fits in one page by next run. Longer lists keep the server's order. */
-  #order(): void {
-    if (this.isWhole && this.seen <= PAGE) this.rows.sort(soonest)
+  #sortIfSmall(): void {
+    if (this.isWhole && this.seen <= PAGE_SIZE) this.rows.sort(byNextRun)
   }
 
   async #readPage(limit: number): Promise<void> {
-    const { signal } = this.#ended
+    const { signal } = this.#stopped
     try {
-      if (this.#keyed === undefined) {
-        const key = this.#given.trim()
-        this.#keyed =
-          key === '' ? [] : (await this.#mesh.tasks({ ...this.#filter, key }, PAGE, undefined, signal)).items
-        this.rows = this.#keyed.map(rowOf)
+      if (this.#keyMatches === undefined) {
+        const key = this.#search.trim()
+        this.#keyMatches =
+          key === ''
+            ? []
+            : (await this.#mesh.tasks({ ...this.#filter, key }, PAGE_SIZE, undefined, signal)).items
+        this.rows = this.#keyMatches.map(rowOf)
       }
-      const known = new Set(this.#keyed.map(({ id }) => id))
+      const known = new Set(this.#keyMatches.map(({ id }) => id))
       const { items, after } = await this.#mesh.tasks(this.#filter, limit, this.#after, signal)
       const fits = (task: TaskView): boolean =>
-        [task.id, labelOf(task)].some(text => text.toLowerCase().includes(this.#part))
+        [task.id, labelOf(task)].some(text => text.toLowerCase().includes(this.#searchLowerCase))
       const fitting = items.filter(task => !known.has(task.id) && fits(task))
       this.rows = [...this.rows, ...fitting.map(rowOf)]
       this.seen += items.length
       this.#after = after ?? undefined
       this.isWhole = after === null
       this.error = undefined
-      this.#order()
+      this.#sortIfSmall()
     } catch (error) {
       if (signal.aborted) return
       this.error = error
     }
-    this.#changed()
+    this.#onChange()
   }
 }
 
-function soonest(a: TaskRow, b: TaskRow): number {
+function byNextRun(a: TaskRow, b: TaskRow): number {
   const [first, second] = [a.nextAt ?? Number.POSITIVE_INFINITY, b.nextAt ?? Number.POSITIVE_INFINITY]
   return first === second ? a.id.localeCompare(b.id) : first - second
 }

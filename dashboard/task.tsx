@@ -6,34 +6,34 @@ import { isPendingOneShot } from '../src/model/task/pending.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
 import { isWhen } from '../src/model/task/when.ts'
 import { Backfill, mayBackfill } from './backfill.tsx'
-import { learnCalendars } from './calendars.ts'
-import { Coming } from './coming.tsx'
+import { refreshCalendars } from './calendars.ts'
+import { UpcomingOccurrences } from './coming.tsx'
 import { ConfirmDialog, Dialog } from './dialog.tsx'
-import { payloadOf } from './draft.ts'
+import { parsePayload } from './draft.ts'
 import { labelOf } from './labels.ts'
-import { nextInstants } from './lines.ts'
+import { nextOccurrences } from './lines.ts'
 import { errorOf, useLoaded, useMesh } from './mesh.ts'
 import { isFailing, timesText } from './needs.ts'
-import { isOfProgram } from './origin.tsx'
-import { CallButton, Loading, Trouble, useNow, useSay } from './parts.tsx'
+import { isDefinedInCode } from './origin.tsx'
+import { CallButton, ErrorBanner, Loading, useNotify, useNow } from './parts.tsx'
 import { hrefOf } from './place.ts'
-import { useMay } from './role.tsx'
-import { InstantStory, RunStory } from './run-story.tsx'
+import { useHasRole } from './role.tsx'
+import { OccurrenceDetails, RunDetails } from './run-story.tsx'
 import { awaitedMessage } from './story.ts'
-import { TaskInstants } from './task-instants.tsx'
+import { TaskOccurrences } from './task-instants.tsx'
 import {
-  awayText,
   dateText,
-  lengthText,
+  formatDuration,
   MISFIRE,
   OVERLAP,
+  relativeTimeText,
   scheduleInWords,
   scheduleText,
   sentence,
 } from './words.ts'
 
-const RUNS_SEEN = 100
-const NEXT_SEEN = 6
+const RUNS_LOADED = 100
+const UPCOMING_SHOWN = 6
 
 /** `chosen` is the ID of the selected run. `at` selects a time instead, which need not have a run. */
 export function Task({
@@ -57,9 +57,9 @@ export function Task({
     async signal => {
       const [task, runs] = await Promise.all([
         mesh.calls.task(id, { signal }),
-        mesh.calls.runs(id, { limit: RUNS_SEEN, signal }),
+        mesh.calls.runs(id, { limit: RUNS_LOADED, signal }),
       ])
-      await learnCalendars(mesh.calls, [task])
+      await refreshCalendars(mesh.calls, [task])
       // The API lists unfinished runs first, even if they are older than finished ones.
       return { task, runs: runs.toSorted((a, b) => b.scheduledAt - a.scheduledAt) }
     },
@@ -70,7 +70,7 @@ export function Task({
     return (
       <main>
         <h1>{id}</h1>
-        {error?.code === 'NOT_FOUND' ? <NoTask id={id} /> : <Trouble error={error} again={again} />}
+        {error?.code === 'NOT_FOUND' ? <NoTask id={id} /> : <ErrorBanner error={error} again={again} />}
         <Loading error={error} />
       </main>
     )
@@ -81,7 +81,7 @@ export function Task({
     chosenAt === undefined
       ? (runs.find(each => each.id === chosen) ?? runs[0])
       : runs.find(({ scheduledAt }) => scheduledAt === chosenAt)
-  const next = task === null ? [] : nextInstants(task, Number.POSITIVE_INFINITY, NEXT_SEEN)
+  const next = task === null ? [] : nextOccurrences(task, Number.POSITIVE_INFINITY, UPCOMING_SHOWN)
   return (
     <main class="task">
       <header class="top">
@@ -94,7 +94,7 @@ export function Task({
         </div>
         {task !== null && <Actions task={task} again={again} />}
       </header>
-      <Trouble error={error} at={knownAt} again={again} />
+      <ErrorBanner error={error} at={knownAt} again={again} />
       <div class="wide">
         {runs.length === 0 && (
           <section class="card">
@@ -104,20 +104,20 @@ export function Task({
           </section>
         )}
         {(runs.length > 1 || (runs.length === 1 && next.length > 0)) && (
-          <TaskInstants
+          <TaskOccurrences
             {...{ id, runs, next, chosenAt, now }}
             chosen={run}
             precision={task?.policy.precision}
           />
         )}
         {run === undefined && chosenAt !== undefined && (
-          <InstantStory key={chosenAt} id={id} at={chosenAt} task={task} now={now} />
+          <OccurrenceDetails key={chosenAt} id={id} at={chosenAt} task={task} now={now} />
         )}
-        {run !== undefined && <RunStory key={run.id} run={run} task={task} now={now} again={again} />}
+        {run !== undefined && <RunDetails key={run.id} run={run} task={task} now={now} again={again} />}
       </div>
       {task !== null && (
         <aside>
-          <Next task={task} now={now} again={again} />
+          <UpcomingSection task={task} now={now} again={again} />
           <Settings task={task} now={now} />
         </aside>
       )}
@@ -148,7 +148,7 @@ function aboutText(task: TaskView, now: number): string {
         ? 'The last run failed permanently and will not be retried automatically.'
         : nextAt === null
           ? ''
-          : `Next run ${awayText(nextAt, now)}.`
+          : `Next run ${relativeTimeText(nextAt, now)}.`
   const failures = isFailing(lastRun) ? (lastRun?.failures ?? 0) : 0
   const failed = failures > 1 ? ` Failed ${timesText(failures)} in a row.` : ''
   return `${sentence(words)} Handler: ${name}. ${next}${failed}`
@@ -163,12 +163,12 @@ function endedText([latest]: readonly RunView[]): string {
 function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.Element {
   const { calls } = useMesh()
   const { id, state, open } = task
-  const mayWork = useMay('worker')
-  const [asked, setAsked] = useState<'trigger' | 'cancel' | 'message' | 'backfill' | undefined>()
-  const mayOperate = useMay('operator')
+  const mayWork = useHasRole('worker')
+  const [openDialog, setOpenDialog] = useState<'trigger' | 'cancel' | 'message' | 'backfill' | undefined>()
+  const mayOperate = useHasRole('operator')
   const message = open.map(awaitedMessage).find(name => name !== undefined)
   const hasSteps = open.some(({ state }) => state === 'waiting')
-  const close = (): void => setAsked(undefined)
+  const close = (): void => setOpenDialog(undefined)
   return (
     <div class="acts">
       {state === 'dead' ? (
@@ -183,7 +183,7 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
         </CallButton>
       ) : isPendingOneShot(task) ? (
         mayWork && (
-          <button type="button" class="main" onClick={() => setAsked('trigger')}>
+          <button type="button" class="main" onClick={() => setOpenDialog('trigger')}>
             Run now
           </button>
         )
@@ -210,12 +210,12 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
         )
       )}
       {hasSteps && mayWork && (
-        <button type="button" onClick={() => setAsked('message')}>
+        <button type="button" onClick={() => setOpenDialog('message')}>
           Send a message
         </button>
       )}
       {mayOperate && mayBackfill(task) && (
-        <button type="button" onClick={() => setAsked('backfill')}>
+        <button type="button" onClick={() => setOpenDialog('backfill')}>
           Backfill
         </button>
       )}
@@ -225,11 +225,11 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
         </a>
       )}
       {mayWork && (
-        <button type="button" onClick={() => setAsked('cancel')}>
+        <button type="button" onClick={() => setOpenDialog('cancel')}>
           Cancel
         </button>
       )}
-      {asked === 'trigger' && (
+      {openDialog === 'trigger' && (
         <ConfirmDialog
           title={`Run ${id} twice?`}
           action="Start a second run"
@@ -243,7 +243,7 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
           not replace the first.
         </ConfirmDialog>
       )}
-      {asked === 'cancel' && (
+      {openDialog === 'cancel' && (
         <ConfirmDialog
           title={`Cancel ${id}?`}
           action="Cancel the task"
@@ -257,13 +257,13 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
           You cannot undo this.
         </ConfirmDialog>
       )}
-      {asked === 'backfill' && <Backfill task={task} close={close} />}
-      {asked === 'message' && <Message id={id} name={message ?? ''} close={close} again={again} />}
+      {openDialog === 'backfill' && <Backfill task={task} close={close} />}
+      {openDialog === 'message' && <MessageDialog id={id} name={message ?? ''} close={close} again={again} />}
     </div>
   )
 }
 
-function Message({
+function MessageDialog({
   id,
   name,
   close,
@@ -275,22 +275,22 @@ function Message({
   again: () => void
 }): JSX.Element {
   const { calls } = useMesh()
-  const say = useSay()
+  const notify = useNotify()
   const [problem, setProblem] = useState('')
-  const sent = async (event: SubmitEvent): Promise<void> => {
+  const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault()
     const form = new FormData(event.currentTarget as HTMLFormElement)
     const text = String(form.get('value')).trim()
     let value: unknown
     try {
-      value = payloadOf(text, 'The value')
+      value = parsePayload(text, 'The value')
     } catch (error) {
       setProblem(errorOf(error).message)
       return
     }
     try {
       await calls.send(id, String(form.get('name')), value)
-      say('Message sent')
+      notify('Message sent')
       close()
       again()
     } catch (error) {
@@ -299,7 +299,7 @@ function Message({
   }
   return (
     <Dialog title={`Send a message to ${id}`} closed={close}>
-      <form class="fields" onSubmit={event => void sent(event)}>
+      <form class="fields" onSubmit={event => void submit(event)}>
         <label>
           Name
           <input name="name" value={name} required maxLength={200} />
@@ -324,12 +324,20 @@ function Message({
   )
 }
 
-function Next({ task, now, again }: { task: TaskView; now: number; again: () => void }): JSX.Element | null {
+function UpcomingSection({
+  task,
+  now,
+  again,
+}: {
+  task: TaskView
+  now: number
+  again: () => void
+}): JSX.Element | null {
   const { calls } = useMesh()
   const { id, schedule, state } = task
-  if (isWhen(schedule)) return <Awaited task={task} all={schedule.when.all} />
+  if (isWhen(schedule)) return <Dependencies task={task} all={schedule.when.all} />
   const hasSkips = 'skips' in schedule
-  const instants = nextInstants(task, Number.POSITIVE_INFINITY, NEXT_SEEN)
+  const instants = nextOccurrences(task, Number.POSITIVE_INFINITY, UPCOMING_SHOWN)
   if (instants.length === 0 && !hasSkips) {
     return state !== 'paused' ? null : (
       <section aria-labelledby="next">
@@ -341,7 +349,7 @@ function Next({ task, now, again }: { task: TaskView; now: number; again: () => 
   return (
     <section aria-labelledby="next">
       <h2 id="next">Upcoming</h2>
-      <Coming schedule={schedule} instants={instants} now={now} />
+      <UpcomingOccurrences schedule={schedule} instants={instants} now={now} />
       {schedule.kind !== 'at' && (
         <div class="acts">
           {instants.length > 0 && (
@@ -366,7 +374,7 @@ function Next({ task, now, again }: { task: TaskView; now: number; again: () => 
 }
 
 /** Lists a task's `when` dependencies and any problems that block them. */
-function Awaited({ task, all }: { task: TaskView; all: readonly string[] }): JSX.Element {
+function Dependencies({ task, all }: { task: TaskView; all: readonly string[] }): JSX.Element {
   const { calls } = useMesh()
   const { id, waitsFor = [] } = task
   const { value } = useLoaded(
@@ -374,7 +382,7 @@ function Awaited({ task, all }: { task: TaskView; all: readonly string[] }): JSX
     signal => calls.explain(id, undefined, { signal }),
     10_000,
   )
-  const troubles = value?.reasons.filter(({ code }) => code === 'circle' || code.startsWith('awaited-')) ?? []
+  const problems = value?.reasons.filter(({ code }) => code === 'circle' || code.startsWith('awaited-')) ?? []
   return (
     <section aria-labelledby="next">
       <h2 id="next">Dependencies</h2>
@@ -386,7 +394,7 @@ function Awaited({ task, all }: { task: TaskView; all: readonly string[] }): JSX
           </li>
         ))}
       </ul>
-      {troubles.map(({ text }) => (
+      {problems.map(({ text }) => (
         <p key={text} class="bad">
           {text}
         </p>
@@ -398,7 +406,7 @@ function Awaited({ task, all }: { task: TaskView; all: readonly string[] }): JSX
 function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
   const { policy, schedule, name, payload, createdAt } = task
   const { retry, timeoutMs, guarantee, misfire, overlap, tags, precision } = policy
-  const retries = retry.max <= 1 ? 'none' : `${retry.max - 1}, initial delay ${lengthText(retry.baseMs)}`
+  const retries = retry.max <= 1 ? 'none' : `${retry.max - 1}, initial delay ${formatDuration(retry.baseMs)}`
   return (
     <section aria-labelledby="settings">
       <h2 id="settings">Settings</h2>
@@ -418,7 +426,7 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
         <dt>retries</dt>
         <dd>{retries}</dd>
         <dt>timeout</dt>
-        <dd>{timeoutMs === 0 ? 'none' : lengthText(timeoutMs)}</dd>
+        <dd>{timeoutMs === 0 ? 'none' : formatDuration(timeoutMs)}</dd>
         <dt>guarantee</dt>
         <dd>{guarantee.replaceAll('-', ' ')}</dd>
         <dt>precision</dt>
@@ -451,7 +459,7 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
         )}
         <dt>created</dt>
         <dd>
-          {isOfProgram(task) && 'in code, '}
+          {isDefinedInCode(task) && 'in code, '}
           {dateText(createdAt, now)}
         </dd>
       </dl>

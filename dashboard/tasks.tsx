@@ -2,31 +2,31 @@
 
 import type { JSX, RefObject } from 'preact'
 import { useEffect, useReducer, useRef, useState } from 'preact/hooks'
-import type { EachCall } from '../src/http/route.ts'
+import type { BulkOperation } from '../src/http/route.ts'
 import { isPendingOneShot } from '../src/model/task/pending.ts'
 import { TASK_STATES, type TaskState } from '../src/model/task/states.ts'
 import type { MeshEvent } from '../src/model/wire/events.ts'
 import { callEach } from './bulk.ts'
-import { type Column, Head } from './columns.tsx'
+import { type Column, TableHead } from './columns.tsx'
 import { Dialog } from './dialog.tsx'
 import { Filters, setFilter } from './filters.tsx'
 import { Mark } from './marks.tsx'
-import { errorOf, type Mesh, useAnswered, useLoaded, useMesh, useSilence } from './mesh.ts'
+import { errorOf, type Mesh, useDisconnectedSince, useLoaded, useMesh, useReportOutage } from './mesh.ts'
 import { timesText } from './needs.ts'
 import type { Outcome } from './outcomes.ts'
-import { Loading, Trouble, useNow, useSay } from './parts.tsx'
-import { hrefOf, type Place } from './place.ts'
-import { useMay } from './role.tsx'
+import { ErrorBanner, Loading, useNotify, useNow } from './parts.tsx'
+import { hrefOf, type Route } from './place.ts'
+import { useHasRole } from './role.tsx'
 import { TaskList, type TaskRow } from './task-list.ts'
-import { awayText, counted, numberText, scheduleText } from './words.ts'
+import { numberText, pluralize, relativeTimeText, scheduleText } from './words.ts'
 
 const ROW_PX = 41
 /** The row height on small screens. */
 const TALL_ROW_PX = 80
 /** The number of rows rendered outside the viewport, so that fast scrolling shows no gap. */
-const BEYOND = 12
-const LOOK_AGAIN_MS = 1000
-const ERROR_AGAIN_MS = 3000
+const OVERSCAN_ROWS = 12
+const REFRESH_THROTTLE_MS = 1000
+const RETRY_DELAY_MS = 3000
 
 const OUTCOME_OF: Readonly<Record<TaskState, Outcome>> = {
   scheduled: 'next',
@@ -47,27 +47,27 @@ const COLUMNS: readonly Column[] = [
   { title: 'Next run', class: 'end' },
 ]
 
-export function Tasks({ place }: { place: Place }): JSX.Element {
+export function Tasks({ place }: { place: Route }): JSX.Element {
   const mesh = useMesh()
   const now = useNow()
-  const mayWork = useMay('worker')
+  const mayWork = useHasRole('worker')
   const { state = '', name = '', tag = '', q = '' } = place.query
   const key = JSON.stringify([state, name, tag, q])
   const [, redraw] = useReducer<number, void>(count => count + 1, 0)
   const [version, setVersion] = useState(0)
   const [error, setError] = useState<unknown>()
-  useAnswered(error)
-  useSilence()
+  useReportOutage(error)
+  useDisconnectedSince()
   const [picked, setPicked] = useState<ReadonlySet<string>>(new Set())
   const list = useRef<TaskList | undefined>(undefined)
-  const known = mesh.recall<TaskList>(`tasks ${key}`)
+  const known = mesh.cachedIfOffline<TaskList>(`tasks ${key}`)
   const { current } = list
   if (
     known !== undefined &&
     (current === undefined || (current.error !== undefined && current.rows.length === 0))
   )
     list.current = known.value
-  const [table, [first, behind], rowPx] = useRows(list.current?.rows.length ?? 0)
+  const [table, [first, behind], rowPx] = useVisibleRows(list.current?.rows.length ?? 0)
   useEffect(() => {
     const filter = {
       state: (TASK_STATES as readonly string[]).includes(state) ? (state as TaskState) : undefined,
@@ -78,8 +78,8 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
     const own = new TaskList(mesh, filter, q, () => {
       setError(own.error)
       clearTimeout(timer)
-      if (own.error === undefined) mesh.keep(`tasks ${key}`, own)
-      else timer = setTimeout(() => setVersion(count => count + 1), ERROR_AGAIN_MS)
+      if (own.error === undefined) mesh.cache(`tasks ${key}`, own)
+      else timer = setTimeout(() => setVersion(count => count + 1), RETRY_DELAY_MS)
       // Replace the previous list only after the new one has loaded, to avoid flicker.
       list.current = own
       redraw()
@@ -92,13 +92,13 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
   }, [mesh, key, version])
   useEffect(() => setPicked(new Set()), [key])
   useEffect(() => void list.current?.fill(behind + 100), [behind])
-  useFresh(mesh, list, first, behind, () => setVersion(count => count + 1))
+  useLiveUpdates(mesh, list, first, behind, () => setVersion(count => count + 1))
 
   const { value: status } = useLoaded(
     'handlers',
     signal => mesh.calls.status({ signal }),
     15_000,
-    isOfHandlers,
+    isWorkerEvent,
   )
   const lacking = new Set(status?.withoutWorker.map(each => each.name))
   const { rows = [], isWhole = false, seen = 0 } = list.current ?? {}
@@ -147,12 +147,12 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
           />
         </label>
       </Filters>
-      <Trouble
+      <ErrorBanner
         error={error === undefined ? undefined : errorOf(error)}
         at={known?.at}
         again={() => setVersion(version + 1)}
       />
-      <Bulk
+      <BulkActions
         rows={rows}
         picked={picked}
         done={() => setPicked(new Set())}
@@ -174,7 +174,7 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
         aria-rowcount={isWhole ? rows.length + 1 : -1}
         hidden={rows.length === 0}
       >
-        <Head columns={COLUMNS}>
+        <TableHead columns={COLUMNS}>
           <th class="pick">
             <input
               type="checkbox"
@@ -183,7 +183,7 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
               onChange={() => void pickAll()}
             />
           </th>
-        </Head>
+        </TableHead>
         <tbody>
           <Gap rows={first} rowPx={rowPx} />
           {rows.slice(first, behind).map((row, i) => (
@@ -206,7 +206,7 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
 
 function headline(count: number, isWhole: boolean, isFiltered: boolean): string {
   if (count === 0 && isWhole && !isFiltered) return 'Nothing is scheduled yet.'
-  return `${isWhole ? '' : 'At least '}${counted(count, isFiltered ? 'matching task' : 'task')}`
+  return `${isWhole ? '' : 'At least '}${pluralize(count, isFiltered ? 'matching task' : 'task')}`
 }
 
 function Row({
@@ -243,12 +243,12 @@ function Row({
       <td class="schedule soft" title={scheduleText(schedule, now)}>
         {scheduleText(schedule, now)}
       </td>
-      <td class="end soft">{nextAt === null || state === 'paused' ? '' : awayText(nextAt, now)}</td>
+      <td class="end soft">{nextAt === null || state === 'paused' ? '' : relativeTimeText(nextAt, now)}</td>
     </tr>
   )
 }
 
-const isOfHandlers = ({ type }: MeshEvent): boolean => type === 'no-worker'
+const isWorkerEvent = ({ type }: MeshEvent): boolean => type === 'no-worker'
 
 /** Problems take precedence over the task's state, because a task that fails every night is still `scheduled`. */
 function StateMark({
@@ -279,25 +279,27 @@ function Gap({ rows, rowPx }: { rows: number; rowPx: number }): JSX.Element | nu
 }
 
 /** Computes the range of rows to render from the table's scroll position. */
-function useRows(count: number): [RefObject<HTMLTableElement | null>, readonly [number, number], number] {
+function useVisibleRows(
+  count: number,
+): [RefObject<HTMLTableElement | null>, readonly [number, number], number] {
   const table = useRef<HTMLTableElement | null>(null)
   const [shown, setShown] = useState<readonly [number, number, number]>([0, 60, ROW_PX])
   useEffect(() => {
-    const look = (): void => {
+    const update = (): void => {
       const top = table.current?.tBodies[0]?.getBoundingClientRect().top ?? 0
       const rowPx = innerWidth <= 640 ? TALL_ROW_PX : ROW_PX
-      const first = Math.max(0, Math.floor(-top / rowPx) - BEYOND)
-      const behind = first + Math.ceil(innerHeight / rowPx) + 2 * BEYOND
+      const first = Math.max(0, Math.floor(-top / rowPx) - OVERSCAN_ROWS)
+      const behind = first + Math.ceil(innerHeight / rowPx) + 2 * OVERSCAN_ROWS
       setShown(before =>
         before[0] === first && before[1] === behind && before[2] === rowPx ? before : [first, behind, rowPx],
       )
     }
-    look()
-    addEventListener('scroll', look, { passive: true })
-    addEventListener('resize', look)
+    update()
+    addEventListener('scroll', update, { passive: true })
+    addEventListener('resize', update)
     return () => {
-      removeEventListener('scroll', look)
-      removeEventListener('resize', look)
+      removeEventListener('scroll', update)
+      removeEventListener('resize', update)
     }
   }, [])
   const [first, behind, rowPx] = shown
@@ -306,7 +308,7 @@ function useRows(count: number): [RefObject<HTMLTableElement | null>, readonly [
 }
 
 /** Refreshes the visible rows on mesh events. A short list is reloaded entirely, so that new tasks appear. */
-function useFresh(
+function useLiveUpdates(
   mesh: Mesh,
   list: { readonly current: TaskList | undefined },
   first: number,
@@ -317,11 +319,11 @@ function useFresh(
   latest.current = { first, behind, again }
   useEffect(() => {
     let timer: ReturnType<typeof setTimeout> | undefined
-    let heard = new Set<string>()
+    let changedIds = new Set<string>()
     let isNew = false
-    const look = async (): Promise<void> => {
-      const [own, ids, hadNew] = [list.current, heard, isNew]
-      heard = new Set()
+    const update = async (): Promise<void> => {
+      const [own, ids, hadNew] = [list.current, changedIds, isNew]
+      changedIds = new Set()
       isNew = false
       if (own !== undefined) {
         const seen = own.rows.slice(latest.current.first, latest.current.behind)
@@ -332,18 +334,18 @@ function useFresh(
             async id => own.put(id, await mesh.calls.task(id)),
           )
       }
-      timer = heard.size > 0 || isNew ? setTimeout(() => void look(), LOOK_AGAIN_MS) : undefined
+      timer = changedIds.size > 0 || isNew ? setTimeout(() => void update(), REFRESH_THROTTLE_MS) : undefined
     }
-    const hear = (events: readonly MeshEvent[]): void => {
+    const onEvents = (events: readonly MeshEvent[]): void => {
       for (const event of events) {
-        if ('task' in event) heard.add(event.task)
+        if ('task' in event) changedIds.add(event.task)
         if (event.type === 'scheduled' || event.type === 'gap') isNew = true
       }
-      timer ??= setTimeout(() => void look(), LOOK_AGAIN_MS)
+      timer ??= setTimeout(() => void update(), REFRESH_THROTTLE_MS)
     }
-    const deaf = mesh.listen(hear)
+    const unsubscribe = mesh.listen(onEvents)
     return () => {
-      deaf()
+      unsubscribe()
       clearTimeout(timer)
     }
   }, [mesh])
@@ -353,7 +355,7 @@ interface Action {
   readonly needs: 'worker' | 'operator'
   readonly word: string
   readonly done: string
-  readonly call: EachCall
+  readonly call: BulkOperation
 }
 
 const ACTIONS: readonly Action[] = [
@@ -364,7 +366,7 @@ const ACTIONS: readonly Action[] = [
   { needs: 'worker', word: 'Cancel', done: 'cancelled', call: 'cancel' },
 ]
 
-function Bulk({
+function BulkActions({
   rows,
   picked,
   done,
@@ -376,16 +378,16 @@ function Bulk({
   again: () => void
 }): JSX.Element | null {
   const { calls } = useMesh()
-  const say = useSay()
-  const mayStepIn = useMay('operator')
-  const [moved, setMoved] = useState<number | undefined>()
-  const [asked, setAsked] = useState<Action | undefined>()
+  const notify = useNotify()
+  const isOperator = useHasRole('operator')
+  const [processed, setProcessed] = useState<number | undefined>()
+  const [confirming, setConfirming] = useState<Action | undefined>()
   if (picked.size === 0) return null
   const secondRuns = ({ call }: Action): number =>
     call === 'trigger' ? rows.filter(row => picked.has(row.id) && isPendingOneShot(row)).length : 0
-  const carryOut = async (action: Action): Promise<void> => {
-    setAsked(undefined)
-    setMoved(0)
+  const execute = async (action: Action): Promise<void> => {
+    setConfirming(undefined)
+    setProcessed(0)
     let [count, refused] = [0, 0]
     let why: string | undefined
     try {
@@ -393,58 +395,61 @@ function Bulk({
         count += changed.done
         refused += changed.refused.length
         why ??= changed.refused[0]?.message
-        setMoved(count + refused)
+        setProcessed(count + refused)
       }
     } catch (error) {
       refused = picked.size - count
       why = errorOf(error).message
     }
-    setMoved(undefined)
-    const text = `${counted(count, 'task')} ${action.done}`
-    say(refused === 0 ? text : `${text}, ${numberText(refused)} failed: ${why}`, refused > 0)
+    setProcessed(undefined)
+    const text = `${pluralize(count, 'task')} ${action.done}`
+    notify(refused === 0 ? text : `${text}, ${numberText(refused)} failed: ${why}`, refused > 0)
     if (refused === 0) done()
     again()
   }
   return (
     <div class="bulk" role="toolbar" aria-label="Actions for the selected tasks">
       <b>
-        {moved === undefined
+        {processed === undefined
           ? `${numberText(picked.size)} selected`
-          : `${numberText(moved)} of ${numberText(picked.size)}`}
+          : `${numberText(processed)} of ${numberText(picked.size)}`}
       </b>
-      {ACTIONS.filter(({ needs }) => mayStepIn || needs === 'worker').map(action => (
+      {ACTIONS.filter(({ needs }) => isOperator || needs === 'worker').map(action => (
         <button
           key={action.word}
           type="button"
-          aria-busy={moved !== undefined}
+          aria-busy={processed !== undefined}
           onClick={() => {
-            if (moved !== undefined) return
+            if (processed !== undefined) return
             // Ask for confirmation if the action is irreversible or affects many tasks.
-            if (action.word === 'Cancel' || picked.size > 20 || secondRuns(action) > 0) setAsked(action)
-            else void carryOut(action)
+            if (action.word === 'Cancel' || picked.size > 20 || secondRuns(action) > 0) setConfirming(action)
+            else void execute(action)
           }}
         >
           {action.word}
         </button>
       ))}
-      {asked !== undefined && (
-        <Dialog title={`${asked.word}: ${counted(picked.size, 'task')}?`} closed={() => setAsked(undefined)}>
+      {confirming !== undefined && (
+        <Dialog
+          title={`${confirming.word}: ${pluralize(picked.size, 'task')}?`}
+          closed={() => setConfirming(undefined)}
+        >
           <p>
             {[...picked].slice(0, 5).join(', ')}
             {picked.size > 5 && ` and ${numberText(picked.size - 5)} more`}
           </p>
-          {asked.word === 'Cancel' && <p>These tasks will not run again. You cannot undo this.</p>}
-          {secondRuns(asked) > 0 && (
+          {confirming.word === 'Cancel' && <p>These tasks will not run again. You cannot undo this.</p>}
+          {secondRuns(confirming) > 0 && (
             <p>
-              {counted(secondRuns(asked), 'one-off task')} will run twice: the new run does not replace the
-              pending run.
+              {pluralize(secondRuns(confirming), 'one-off task')} will run twice: the new run does not replace
+              the pending run.
             </p>
           )}
           <div class="acts">
-            <button type="button" class="main" onClick={() => void carryOut(asked)}>
-              {asked.word === 'Cancel' ? 'Cancel the tasks' : asked.word}
+            <button type="button" class="main" onClick={() => void execute(confirming)}>
+              {confirming.word === 'Cancel' ? 'Cancel the tasks' : confirming.word}
             </button>
-            <button type="button" onClick={() => setAsked(undefined)}>
+            <button type="button" onClick={() => setConfirming(undefined)}>
               Close
             </button>
           </div>

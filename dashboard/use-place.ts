@@ -1,7 +1,7 @@
 /** Reads and changes the current route. */
 
 import { useEffect, useState } from 'preact/hooks'
-import { type Place, placeOf } from './place.ts'
+import { parseRoute, type Route } from './place.ts'
 
 /**
  * With `replaces`, the current history entry is replaced, so that Back does not step through each keystroke of a
@@ -16,12 +16,12 @@ export function goTo(href: string, replaces = false): void {
   dispatchEvent(new HashChangeEvent('hashchange'))
 }
 
-export function usePlace(): Place {
-  const [place, setPlace] = useState(() => placeOf(location.hash))
+export function useRoute(): Route {
+  const [route, setRoute] = useState(() => parseRoute(location.hash))
   useEffect(() => {
-    const moved = (): void => setPlace(placeOf(location.hash))
-    addEventListener('hashchange', moved)
-    return () => removeEventListener('hashchange', moved)
+    const onHashChange = (): void => setRoute(parseRoute(location.hash))
+    addEventListener('hashchange', onHashChange)
+    return () => removeEventListener('hashchange', onHashChange)
   }, [])
-  return place
+  return route
 }

@@ -1,22 +1,22 @@
 /** Formats times, durations, schedules and states for the dashboard. Times use the browser's time zone. */
 
 import cronstrue from 'cronstrue'
-import { lengthText } from '../src/cli/texts.ts'
+import { formatDuration } from '../src/cli/texts.ts'
 import { type NamedNode, nodeNamer } from '../src/lib/text.ts'
 import { jitterText } from '../src/model/task/schedule/auto-jitter.ts'
 import { exceptionsText } from '../src/model/task/schedule/calendars/words.ts'
-import { exactLength } from '../src/model/task/schedule/duration.ts'
+import { formatExactDuration } from '../src/model/task/schedule/duration.ts'
 import type { Schedule } from '../src/model/task/schedule/schedule.ts'
 import { isWhen, whenText } from '../src/model/task/when.ts'
 
-export { exactLength, lengthText }
+export { formatDuration, formatExactDuration }
 
 const NUMBER = new Intl.NumberFormat('en')
 const HOUR_MS = 3_600_000
 
-export const ZONE = new Intl.DateTimeFormat().resolvedOptions().timeZone
+export const BROWSER_ZONE = new Intl.DateTimeFormat().resolvedOptions().timeZone
 
-const PARTS = {
+const DATE_FORMATS = {
   clock: { hour: '2-digit', minute: '2-digit' },
   seconds: { hour: '2-digit', minute: '2-digit', second: '2-digit' },
   day: { weekday: 'short', day: 'numeric', month: 'short' },
@@ -26,31 +26,31 @@ const PARTS = {
 const formats = new Map<string, Intl.DateTimeFormat>()
 
 /** Caches each `Intl.DateTimeFormat`, because creating one is slow. */
-function formatted(kind: keyof typeof PARTS, at: number, zone: string): string {
+function formatted(kind: keyof typeof DATE_FORMATS, at: number, zone: string): string {
   const key = `${kind} ${zone}`
   let format = formats.get(key)
   if (format === undefined) {
-    format = new Intl.DateTimeFormat('en-GB', { ...PARTS[kind], timeZone: zone })
+    format = new Intl.DateTimeFormat('en-GB', { ...DATE_FORMATS[kind], timeZone: zone })
     formats.set(key, format)
   }
   return format.format(at).replace(',', '')
 }
 
-export function clockText(at: number, zone = ZONE): string {
+export function clockText(at: number, zone = BROWSER_ZONE): string {
   return formatted('clock', at, zone)
 }
 
 /** Formats a date, such as 'Sun 28 Mar 2027'. */
-export function dayText(at: number, zone = ZONE): string {
+export function dayText(at: number, zone = BROWSER_ZONE): string {
   return formatted('night', at, zone)
 }
 
 export function secondsText(at: number): string {
-  return formatted('seconds', at, ZONE)
+  return formatted('seconds', at, BROWSER_ZONE)
 }
 
 /** Formats a time like 'Mon 21 Dec, 09:00'. Today's date is omitted, and distant dates include the year. */
-export function dateText(at: number, now: number, zone = ZONE): string {
+export function dateText(at: number, now: number, zone = BROWSER_ZONE): string {
   const day = formatted('day', at, zone)
   if (Math.abs(at - now) < 24 * HOUR_MS && day === formatted('day', now, zone))
     return formatted('seconds', at, zone)
@@ -61,11 +61,11 @@ export function dateText(at: number, now: number, zone = ZONE): string {
 /**
  * Formats a relative time, such as 'in 4m 10s', '2h ago' or 'now'. The second unit is omitted when it is insignificant.
  */
-export function awayText(at: number, now: number): string {
+export function relativeTimeText(at: number, now: number): string {
   const ms = at - now
   if (Math.abs(ms) < 1000) return 'now'
   // Use whole seconds, because tenths would flicker as the text is redrawn every second.
-  const [first = '', second] = lengthText(Math.floor(Math.abs(ms) / 1000) * 1000).split(' ')
+  const [first = '', second] = formatDuration(Math.floor(Math.abs(ms) / 1000) * 1000).split(' ')
   const text =
     second === undefined || /^[1-9]\d/.test(first) || /d$/.test(first) ? first : `${first} ${second}`
   return ms > 0 ? `in ${text}` : `${text} ago`
@@ -76,7 +76,7 @@ export function numberText(count: number): string {
 }
 
 /** Formats a count with its noun, such as '1 task' or '2,000 tasks'. */
-export function counted(count: number, what: string, many = `${what}s`): string {
+export function pluralize(count: number, what: string, many = `${what}s`): string {
   return `${numberText(count)} ${count === 1 ? what : many}`
 }
 
@@ -86,7 +86,7 @@ export function sentence(text: string): string {
 }
 
 export function issuesText(count: number): string {
-  return `${counted(count, 'issue needs', 'issues need')} attention.`
+  return `${pluralize(count, 'issue needs', 'issues need')} attention.`
 }
 
 export const MEMBER_STATES = { live: 'live', away: 'unreachable', gone: 'presumed lost' } as const
@@ -101,7 +101,7 @@ export const OVERLAP = {
 /** Gives nodes the same display names as `carillon peers`, based on the latest mesh status. */
 let namer = nodeNamer()
 
-export function learnNames(nodes: readonly NamedNode[] | undefined): void {
+export function setNodeNames(nodes: readonly NamedNode[] | undefined): void {
   namer = nodeNamer(nodes)
 }
 
@@ -127,7 +127,7 @@ export function scheduleText(schedule: Schedule, now: number): string {
   if (schedule.kind === 'at') return `once, ${dateText(schedule.at, now)}`
   const base =
     schedule.kind === 'every'
-      ? `every ${exactLength(schedule.everyMs)}${schedule.from === 'completion' ? ' after each run' : ''}`
+      ? `every ${formatExactDuration(schedule.everyMs)}${schedule.from === 'completion' ? ' after each run' : ''}`
       : `${schedule.pattern.replaceAll('\n', ' ')} ${schedule.tz}`
   return `${base}${jitterText(schedule)}${exceptionsText(schedule)}`
 }

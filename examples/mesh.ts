@@ -10,7 +10,7 @@ import { createServer } from 'node:net'
 import { join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { counted } from '../src/cli/arguments.ts'
+import { pluralize } from '../src/cli/arguments.ts'
 import { CommandContext } from '../src/cli/context.ts'
 import { machine } from '../src/cli/machine.ts'
 import { UpReport } from '../src/cli/up/up-report.ts'
@@ -139,7 +139,7 @@ function head(): void {
       `  node ${number}  process ${String(pid).padEnd(7)}  at ${options.address}${options.http === 'off' ? '' : `  HTTP API at http://${options.http}`}`,
     )
   for (const line of taken) say(line)
-  if (keptCount > 0) say(`\n  loaded from disk: ${counted(keptCount, 'task')}`)
+  if (keptCount > 0) say(`\n  loaded from disk: ${pluralize(keptCount, 'task')}`)
   say(
     `\n  Each task is replicated to all three nodes and runs on one. To see a failover:  kill -9 ${nodes[1]?.pid}`,
   )
@@ -149,7 +149,7 @@ function head(): void {
     say(`  In another terminal:  npm run carillon -- peers --data ${dataDir}`)
   }
   say('\n  fired                late     by      what')
-  report.release()
+  report.flush()
   if (until !== undefined) setTimeout(() => void stop(), until)
 }
 

@@ -45,7 +45,7 @@ export class ChannelEnd implements WorkerChannel {
   readonly #kind: number
   #events: WorkerChannelEvents | undefined
   /** Events that arrived before `start()` was called. */
-  #early: Array<() => void> = []
+  #earlyEvents: Array<() => void> = []
   #closed = false
   /** Arrival time of the latest frame. Later frames must not overtake it. */
   #arrivesAt = 0
@@ -61,12 +61,12 @@ export class ChannelEnd implements WorkerChannel {
   start(events: WorkerChannelEvents): void {
     invariant(this.#events === undefined, 'a channel is started once')
     this.#events = events
-    for (const each of this.#early.splice(0)) this.#clock.defer(each)
+    for (const each of this.#earlyEvents.splice(0)) this.#clock.defer(each)
   }
 
   send(bytes: Uint8Array): void {
     if (this.#closed || this.#process.isDead) return
-    const frame = copies.of(bytes)
+    const frame = copies.copy(bytes)
     this.#process.trace.markBytes(this.#kind, frame)
     this.peer.#arrive(events => events.frame(frame))
     // The sender must not reuse a buffer after sending it. Overwrite the buffer to expose any reuse.
@@ -95,7 +95,8 @@ export class ChannelEnd implements WorkerChannel {
       if (this.#closed) return
       this.#process.deliver(() => {
         if (this.#closed) return
-        if (this.#events === undefined) this.#early.push(() => what(this.#events as WorkerChannelEvents))
+        if (this.#events === undefined)
+          this.#earlyEvents.push(() => what(this.#events as WorkerChannelEvents))
         else what(this.#events)
       })
     })

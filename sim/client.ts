@@ -8,12 +8,12 @@
  */
 
 import type { RunView } from '../src/model/task/views.ts'
-import type { CallAnswers, CallRequest, EngineEvent } from '../src/model/wire/calls.ts'
+import type { CallRequest, CallResponses, EngineEvent } from '../src/model/wire/calls.ts'
 import { SCHEDULE_STATUS } from '../src/model/wire/frame.ts'
 import type { Random } from '../src/ports/random.ts'
 import type { WorkerChannel } from '../src/ports/worker-channel.ts'
 import { CallFailed, callBytes, definitionBytes, scheduleBytes } from './frames.ts'
-import type { History, Op, Spec, Story } from './history.ts'
+import type { History, Op, Spec, TaskLog } from './history.ts'
 import { UNSENT } from './history.ts'
 import { SimulatedProcess } from './process.ts'
 import type { Trace } from './trace.ts'
@@ -48,7 +48,7 @@ function hadNoEffect(
 }
 
 /** Error codes after which the client retries. Every other response is final. */
-const RETRIED = new Set(['STORE_FULL', 'TOO_MANY', 'CLOSED', 'ENGINE_STOPPED', 'STORE_FAILED'])
+const RETRYABLE_CODES = new Set(['STORE_FULL', 'TOO_MANY', 'CLOSED', 'ENGINE_STOPPED', 'STORE_FAILED'])
 const RETRY_MS = 700
 
 export class SimulatedClient {
@@ -106,10 +106,10 @@ export class SimulatedClient {
       scheduled: (call, results) => this.#onScheduled(call, results),
       answered: (call, answer) => this.#onAnswer(call, answer),
       event: event => this.#onEvent(event),
-      closed: () => this.#disconnected(),
+      closed: () => this.#onDisconnected(),
     })
     this.#worker.send()
-    for (const request of this.#open) this.#again(request, 200 * this.#random.float())
+    for (const request of this.#open) this.#resendAfter(request, 200 * this.#random.float())
   }
 
   /** Kills the client's process and its handlers. Pending requests survive and are retried. */
@@ -117,17 +117,17 @@ export class SimulatedClient {
     this.process.die()
     this.process = new SimulatedProcess(this.#clock, this.#trace)
     this.#worker.die()
-    this.#disconnected()
+    this.#onDisconnected()
   }
 
   /** Drops the connection without killing the client. */
   disconnect(): void {
     const { channel } = this.#worker
-    this.#disconnected()
+    this.#onDisconnected()
     channel?.close()
   }
 
-  #disconnected(): void {
+  #onDisconnected(): void {
     this.#requests.clear()
     for (const query of this.#queries.values()) query.reject(new Error('the connection was lost'))
     this.#queries.clear()
@@ -137,11 +137,11 @@ export class SimulatedClient {
   // --- mutating calls
 
   /** Schedules the tasks in one batch call. */
-  schedule(items: ReadonlyArray<{ readonly story: Story; readonly spec: Spec }>): Op[] {
+  schedule(items: ReadonlyArray<{ readonly story: TaskLog; readonly spec: Spec }>): Op[] {
     const definitions: Uint8Array[] = []
-    const ops = items.map(({ story, spec }) => {
-      const op = this.#op('schedule', story, story.id, spec, spec.madeAtWall)
-      definitions.push(definitionBytes(story.id, spec, this.#callerBytes, op.n))
+    const ops = items.map(({ story: taskLog, spec }) => {
+      const op = this.#createOp('schedule', taskLog, taskLog.id, spec, spec.madeAtWall)
+      definitions.push(definitionBytes(taskLog.id, spec, this.#callerBytes, op.n))
       return op
     })
     this.#begin({
@@ -153,17 +153,23 @@ export class SimulatedClient {
     return ops
   }
 
-  change(method: Exclude<Op['method'], 'schedule' | 'send'>, story: Story, target = story.id): Op {
-    const op = this.#op(method, story, target, undefined, this.#clock.now())
+  change(method: Exclude<Op['method'], 'schedule' | 'send'>, taskLog: TaskLog, target = taskLog.id): Op {
+    const op = this.#createOp(method, taskLog, target, undefined, this.#clock.now())
     const request: CallRequest = { method, id: target, caller: this.caller, n: op.n, madeAt: op.madeAtWall }
     this.#begin({ ops: [op], call: 0, done: false, bytes: call => callBytes(call, request) })
     return op
   }
 
-  #op(method: Op['method'], story: Story, target: string, spec: Spec | undefined, madeAtWall: number): Op {
+  #createOp(
+    method: Op['method'],
+    taskLog: TaskLog,
+    target: string,
+    spec: Spec | undefined,
+    madeAtWall: number,
+  ): Op {
     const op: Op = {
       method,
-      story,
+      story: taskLog,
       caller: this.caller,
       n: this.#nextNumber++,
       target,
@@ -172,7 +178,7 @@ export class SimulatedClient {
       madeAtWall,
       ...UNSENT,
     }
-    story.ops.push(op)
+    taskLog.ops.push(op)
     this.#unanswered.add(op.n)
     this.#history.count(method)
     return op
@@ -182,7 +188,7 @@ export class SimulatedClient {
     this.#open.add(request)
     this.#send(request)
     if (this.#random.float() < this.options.repeatShare) {
-      this.#again(request, this.#random.float() * 20)
+      this.#resendAfter(request, this.#random.float() * 20)
     }
   }
 
@@ -198,21 +204,21 @@ export class SimulatedClient {
     this.#worker.send(bytes)
   }
 
-  #again(request: Request, ms: number): void {
+  #resendAfter(request: Request, ms: number): void {
     this.#clock.setTimer(ms, () => this.#send(request))
   }
 
   /** Handles a response. `results` has a status or an error for each item of the request. */
-  #acknowledged(
+  #onResults(
     request: Request,
     results: ReadonlyArray<string | CallFailed>,
     answer?: Record<string, unknown>,
   ): void {
     if (request.done) return this.#compare(request, results)
-    if (results.some(each => each instanceof CallFailed && RETRIED.has(each.code))) {
+    if (results.some(each => each instanceof CallFailed && RETRYABLE_CODES.has(each.code))) {
       this.#history.count('refused for now')
       this.#record(request, results, answer, true)
-      return this.#again(request, RETRY_MS * (0.5 + this.#random.float()))
+      return this.#resendAfter(request, RETRY_MS * (0.5 + this.#random.float()))
     }
     // Occasionally treat the response as lost and retry. A request that had no effect is not journaled, so its retry
     // may take effect after a crash.
@@ -221,7 +227,7 @@ export class SimulatedClient {
     this.#record(request, results, answer, isLost)
     if (isLost) {
       this.#history.count('lost answers')
-      return this.#again(request, 30_000 * this.#random.float() ** 3)
+      return this.#resendAfter(request, 30_000 * this.#random.float() ** 3)
     }
     request.done = true
     this.#open.delete(request)
@@ -232,12 +238,12 @@ export class SimulatedClient {
     request: Request,
     results: ReadonlyArray<string | CallFailed>,
     answer: Record<string, unknown> | undefined,
-    asksAgain: boolean,
+    willRetry: boolean,
   ): void {
     for (const [i, op] of request.ops.entries()) {
       const result = results[i] as string | CallFailed
       const outcome = result instanceof CallFailed ? result.code : result
-      if (op.ackAt !== undefined || (asksAgain && hadNoEffect(op, result, answer))) continue
+      if (op.ackAt !== undefined || (willRetry && hadNoEffect(op, result, answer))) continue
       op.ackAt = this.#clock.monotonic()
       op.outcome = outcome
       op.answer = answer
@@ -265,7 +271,9 @@ export class SimulatedClient {
 
   // --- read-only calls
 
-  query<M extends keyof CallAnswers>(request: CallRequest & { readonly method: M }): Promise<CallAnswers[M]> {
+  query<M extends keyof CallResponses>(
+    request: CallRequest & { readonly method: M },
+  ): Promise<CallResponses[M]> {
     return new Promise((resolve, reject) => {
       if (!this.isConnected) return reject(new Error('not connected'))
       const call = this.#nextCall++
@@ -282,15 +290,15 @@ export class SimulatedClient {
     this.#requests.delete(call)
     if (results.length !== request.ops.length)
       this.#history.fault(`${results.length} answers to ${request.ops.length} items`)
-    else this.#acknowledged(request, results)
+    else this.#onResults(request, results)
   }
 
   #onAnswer(call: number, answer: Record<string, unknown> | CallFailed): void {
     const request = this.#requests.get(call)
     if (request !== undefined) {
       this.#requests.delete(call)
-      if (answer instanceof CallFailed) this.#acknowledged(request, [answer])
-      else this.#acknowledged(request, ['done'], answer)
+      if (answer instanceof CallFailed) this.#onResults(request, [answer])
+      else this.#onResults(request, ['done'], answer)
       return
     }
     const query = this.#queries.get(call)
@@ -303,14 +311,14 @@ export class SimulatedClient {
   #onEvent(event: EngineEvent): void {
     this.#history.count(`event ${event.type}`)
     if (event.type === 'late-end') return
-    if (event.type === 'missed') this.#history.story(event.task).missed += event.count
+    if (event.type === 'missed') this.#history.taskLog(event.task).missed += event.count
     if (event.type === 'run') this.ended(event.run, 'event')
     else if (event.type !== 'retry') this.#trace.note(`event ${JSON.stringify(event).slice(0, 200)}`)
   }
 
   /** Records that the engine reported a run as finished. */
   ended(run: RunView, from: 'event' | 'result'): void {
-    this.#history.story(run.task).ends.push({
+    this.#history.taskLog(run.task).ends.push({
       runId: run.id,
       state: run.state,
       at: this.#clock.monotonic(),

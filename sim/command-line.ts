@@ -5,7 +5,7 @@ import { dirname } from 'node:path'
 import { parseArgs } from 'node:util'
 import { ANY_MIX, MESH_MIXES } from './mesh/mixes.ts'
 import { MESH_MUTANTS } from './mesh/mutants.ts'
-import { meshBugNames } from './mesh/old-bugs.ts'
+import { meshMutantNames } from './mesh/old-bugs.ts'
 import { readScenario, type Scenario } from './mesh/scenario.ts'
 import { MUTANTS } from './mutants/index.ts'
 import { REPLICATION_MUTANTS } from './replication/mutants.ts'
@@ -47,7 +47,7 @@ export interface Options {
   readonly mix: string
   readonly isMesh: boolean
   /** The scenario file and its parsed content, which also supplies `minutes` and the default `seed`. */
-  readonly scenario: { readonly file: string; readonly said: Scenario } | undefined
+  readonly scenario: { readonly file: string; readonly content: Scenario } | undefined
   readonly saveScenario: string | undefined
   readonly shrink: string | undefined
   readonly tries: number
@@ -114,18 +114,18 @@ export function readOptions(args: string[]): Options {
       throw new Error(`--${option} is "${file}": there is no folder ${dirname(file)}`)
   }
   return {
-    seed: number('seed', values.seed, scenario?.said.seed ?? 1, 0),
+    seed: number('seed', values.seed, scenario?.content.seed ?? 1, 0),
     seeds: number('seeds', values.seeds, values.mutants ? 2000 : 1, 1),
     jobs,
     timeoutMs: values.timeout === undefined ? undefined : 1000 * number('timeout', values.timeout, 0, 1),
-    minutes: scenario?.said.minutes ?? minutesOf(values.minutes ?? (values.mutants ? '2' : '3')),
+    minutes: scenario?.content.minutes ?? parseMinutes(values.minutes ?? (values.mutants ? '2' : '3')),
     mix,
     isMesh,
     scenario,
     saveScenario: values['save-scenario'],
     shrink: values.shrink,
     tries: number('tries', values.tries, 300, 1),
-    nodes: nodesOf(values.nodes),
+    nodes: parseNodeCount(values.nodes),
     json: values.json,
     html: values.html,
     trace: values.trace,
@@ -154,16 +154,16 @@ function scenarioOf({
     if (others[option] !== undefined && others[option] !== false)
       throw new Error(`--${option} is not allowed with --scenario: the file says it`)
   }
-  return { file, said: readScenario(file) }
+  return { file, content: readScenario(file) }
 }
 
 /** Validates `--mutant`. It accepts a list of names with `--mutants`, and otherwise a single name. */
-function checkMutants(said: string | undefined, isHunt: boolean, isMesh: boolean): void {
-  const ofMesh = isHunt ? MESH_MUTANTS.map(({ name }) => name) : meshBugNames()
+function checkMutants(mutantOption: string | undefined, isHunt: boolean, isMesh: boolean): void {
+  const ofMesh = isHunt ? MESH_MUTANTS.map(({ name }) => name) : meshMutantNames()
   const ofNode = MUTANTS.map(({ name }) => name)
   const all = [...ofNode, ...ofMesh, ...REPLICATION_MUTANTS.map(({ name }) => name)]
   const names = new Set(isMesh ? ofMesh : isHunt ? all : ofNode)
-  for (const name of said?.split(isHunt ? ',' : /$/) ?? []) {
+  for (const name of mutantOption?.split(isHunt ? ',' : /$/) ?? []) {
     if (!isMesh && !names.has(name) && ofMesh.includes(name))
       throw new Error(`--mutant ${name} is of a mesh: say --mesh as well`)
     if (!names.has(name)) throw new Error(`--mutant is "${name}"; known are ${[...names].join(', ')}`)
@@ -171,7 +171,7 @@ function checkMutants(said: string | undefined, isHunt: boolean, isMesh: boolean
 }
 
 /** Parses `--nodes`. Two is not allowed, because two nodes cannot agree on which of them is dead. */
-function nodesOf(text: string | undefined): number | undefined {
+function parseNodeCount(text: string | undefined): number | undefined {
   if (text === undefined || text === '1') return text === undefined ? undefined : 1
   if (!/^\d+$/.test(text) || Number(text) < 3)
     throw new Error(`--nodes is "${text}"; allowed is 1, or a whole number from 3`)
@@ -187,7 +187,7 @@ function number(name: string, text: string | undefined, fallback: number, least:
 }
 
 /** Parses `--minutes`, which may be a fraction such as 0.5. */
-function minutesOf(text: string): number {
+function parseMinutes(text: string): number {
   const minutes = Number(text)
   if (text.trim() === '' || !Number.isFinite(minutes) || minutes <= 0)
     throw new Error(`--minutes is "${text}"; allowed is a number above 0`)

@@ -8,13 +8,13 @@
 import type { Policy } from '../src/model/task/policy.ts'
 import type { Schedule } from '../src/model/task/schedule/schedule.ts'
 import type { StatusView, TaskView } from '../src/model/task/views.ts'
-import { RunHistory } from './run.ts'
+import { SimulationHistory } from './run.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
 export type Method = 'schedule' | 'cancel' | 'pause' | 'resume' | 'trigger' | 'retry'
 
 /** How a task's handler behaves. The workload chooses the values, and the simulated workers follow them. */
-export interface Conduct {
+export interface HandlerBehavior {
   readonly durationMs: readonly [min: number, max: number]
   /** Fraction of attempts that throw. */
   readonly failShare: number
@@ -28,7 +28,7 @@ export interface Conduct {
 }
 
 /** The default behaviour of a handler. */
-export const QUICK: Conduct = {
+export const DEFAULT_BEHAVIOR: HandlerBehavior = {
   durationMs: [1, 20],
   failShare: 0,
   failFirst: 0,
@@ -45,7 +45,7 @@ export interface Spec {
   readonly policy: Policy
   /** The payload as JSON, if there is one. */
   readonly payload: string | undefined
-  readonly conduct: Conduct
+  readonly conduct: HandlerBehavior
   readonly keyTtlMs: number
   readonly ifAbsent: boolean
   readonly isGenerated: boolean
@@ -55,7 +55,7 @@ export interface Spec {
 /** A mutating call, including all its retries. */
 export interface Op {
   readonly method: Method | 'send'
-  readonly story: Story
+  readonly story: TaskLog
   readonly caller: string
   readonly n: number
   /** The task id, or a run id. */
@@ -83,49 +83,53 @@ export const UNSENT = {
 }
 
 /** Everything recorded about one task ID: its calls, attempts and reported outcomes. */
-export interface Story<O extends Op = Op> {
+export interface TaskLog<O extends Op = Op> {
   readonly id: string
   /** Whether calls for this task may be concurrent. If so, only order-independent properties are checked. */
-  readonly loose: boolean
+  readonly hasConcurrentCalls: boolean
   readonly ops: O[]
   readonly attempts: Attempt[]
-  readonly ends: End[]
+  readonly ends: ReportedEnd[]
   /** Number of occurrences that the engine reported as missed. */
   missed: number
   /** For a follow-up task, the run that created it. */
   parent: { readonly runId: string; readonly spec: Spec; readonly attempts: Attempt[] } | undefined
 }
 
-export function newStory<O extends Op>(id: string, loose = false): Story<O> {
-  return { id, loose, ops: [], attempts: [], ends: [], missed: 0, parent: undefined }
+export function newTaskLog<O extends Op>(id: string, loose = false): TaskLog<O> {
+  return { id, hasConcurrentCalls: loose, ops: [], attempts: [], ends: [], missed: 0, parent: undefined }
 }
 
 /** Returns the log of a task ID, creating it if necessary. */
-export function storyIn<O extends Op>(stories: Map<string, Story<O>>, id: string, loose: boolean): Story<O> {
-  const story = stories.get(id) ?? newStory(id, loose)
-  stories.set(id, story)
-  return story
+export function getOrCreateTaskLog<O extends Op>(
+  stories: Map<string, TaskLog<O>>,
+  id: string,
+  loose: boolean,
+): TaskLog<O> {
+  const taskLog = stories.get(id) ?? newTaskLog(id, loose)
+  stories.set(id, taskLog)
+  return taskLog
 }
 
 /** Returns the definition from the task's latest schedule call. */
-export function lastSpecOf(story: Story): Spec | undefined {
-  return story.ops.findLast(op => op.spec !== undefined)?.spec
+export function lastSpecOf(taskLog: TaskLog): Spec | undefined {
+  return taskLog.ops.findLast(op => op.spec !== undefined)?.spec
 }
 
-export function recurs(story: Story): boolean {
-  return (lastSpecOf(story)?.schedule.kind ?? 'at') !== 'at'
+export function recurs(taskLog: TaskLog): boolean {
+  return (lastSpecOf(taskLog)?.schedule.kind ?? 'at') !== 'at'
 }
 
-export function isCancelled(story: Story): boolean {
-  return story.ops.at(-1)?.method === 'cancel'
+export function isCancelled(taskLog: TaskLog): boolean {
+  return taskLog.ops.at(-1)?.method === 'cancel'
 }
 
-export function isPaused(story: Story): boolean {
-  return story.ops.findLast(op => op.method !== 'trigger' && op.method !== 'retry')?.method === 'pause'
+export function isPaused(taskLog: TaskLog): boolean {
+  return taskLog.ops.findLast(op => op.method !== 'trigger' && op.method !== 'retry')?.method === 'pause'
 }
 
 export interface Attempt {
-  readonly story: Story
+  readonly story: TaskLog
   readonly runId: string
   readonly life: number
   readonly instant: number
@@ -152,7 +156,7 @@ export interface Attempt {
 }
 
 /** A run's outcome as the engine reported it. A reported outcome must be durable. */
-interface End {
+interface ReportedEnd {
   readonly runId: string
   readonly state: string
   readonly at: number
@@ -163,7 +167,7 @@ interface End {
 }
 
 /** An interval in which a fault was active. Runs may be late or misfire during it. */
-interface Disturbance {
+interface FaultInterval {
   readonly kind: string
   readonly from: number
   to: number
@@ -178,10 +182,10 @@ export interface Boot {
   how: 'crash' | 'died' | 'stopped' | undefined
 }
 
-export class History extends RunHistory {
-  readonly stories = new Map<string, Story>()
+export class History extends SimulationHistory {
+  readonly stories = new Map<string, TaskLog>()
   readonly boots: Boot[] = []
-  readonly disturbances: Disturbance[] = []
+  readonly disturbances: FaultInterval[] = []
   /** One entry per wall-clock jump. From `at` onwards, wall time = monotonic time + `offset`. */
   readonly offsets: Array<{ readonly at: number; readonly offset: number }> = []
   /** Worker connections that were lost while the engine was running. */
@@ -198,21 +202,21 @@ export class History extends RunHistory {
     this.offsets.push({ at: 0, offset: clock.wallOffset })
   }
 
-  story(id: string, loose = false): Story {
-    return storyIn(this.stories, id, loose)
+  taskLog(id: string, loose = false): TaskLog {
+    return getOrCreateTaskLog(this.stories, id, loose)
   }
 
   override fault(text: string): void {
     if (this.faults.length < 100) this.faults.push(`at ${this.now.toFixed(3)}: ${text}`)
   }
 
-  jumped(): void {
+  recordClockJump(): void {
     this.offsets.push({ at: this.now, offset: this.clock.wallOffset })
   }
 
   /** Records the start of a fault. Returns a function that records its end. */
-  disturb(kind: string): () => void {
-    const disturbance: Disturbance = { kind, from: this.now, to: Number.POSITIVE_INFINITY }
+  beginFault(kind: string): () => void {
+    const disturbance: FaultInterval = { kind, from: this.now, to: Number.POSITIVE_INFINITY }
     this.disturbances.push(disturbance)
     return () => {
       disturbance.to = this.now
@@ -258,7 +262,7 @@ export class History extends RunHistory {
   }
 
   /** Returns the first time at or after `from` that is at least `marginMs` away from every fault. */
-  calmFrom(from: number, marginMs: number): number {
+  faultFreeFrom(from: number, marginMs: number): number {
     let calm = from
     let moved = true
     while (moved) {
@@ -288,7 +292,7 @@ export class History extends RunHistory {
   }
 
   /** Whether a fault was active in [from, to]. */
-  disturbed(from: number, to: number, kind?: string): boolean {
+  hadFault(from: number, to: number, kind?: string): boolean {
     return this.disturbances.some(
       each => each.from <= to && each.to >= from && (kind === undefined || each.kind === kind),
     )

@@ -12,23 +12,23 @@ import type { Mutant } from './mutants/mutant.ts'
 import { hunt as explore, REPLICATION_MUTANTS } from './replication/mutants.ts'
 import { runSeed } from './world.ts'
 
-export interface Caught {
+export interface HuntResult {
   /** Number of seeds that ran until the mutant was detected or the limit was reached. */
   readonly seeds: number
   /** The message of the checker that detected the mutant, if any. */
   readonly by: string | undefined
 }
 
-export interface Quarry {
+export interface HuntTarget {
   readonly kind: 'node' | 'mesh' | 'replication'
   readonly name: string
   readonly breaks: string
-  hunt(first: number, seeds: number): Promise<Caught>
+  hunt(first: number, seeds: number): Promise<HuntResult>
 }
 
-interface Hunted {
-  readonly quarry: Quarry
-  readonly hunts: readonly Caught[]
+interface HuntSummary {
+  readonly quarry: HuntTarget
+  readonly hunts: readonly HuntResult[]
   /** Median number of seeds until detection, or undefined if any hunt missed the mutant. */
   readonly median: number | undefined
 }
@@ -36,10 +36,10 @@ interface Hunted {
 type HuntOptions = Pick<Options, 'minutes' | 'isMesh' | 'nodes' | 'mutant'>
 
 /** Returns the mutants that the command-line options select. */
-export function quarries({ minutes, isMesh, nodes, mutant }: HuntOptions): Quarry[] {
+export function selectTargets({ minutes, isMesh, nodes, mutant }: HuntOptions): HuntTarget[] {
   const simulated =
-    (kind: Quarry['kind'], runner: Runner) =>
-    (each: Mutant): Quarry => ({
+    (kind: HuntTarget['kind'], runner: Runner) =>
+    (each: Mutant): HuntTarget => ({
       kind,
       name: each.name,
       breaks: each.breaks,
@@ -56,7 +56,7 @@ export function quarries({ minutes, isMesh, nodes, mutant }: HuntOptions): Quarr
         ...MUTANTS.map(simulated('node', runSeed)),
         ...ofMeshes,
         ...REPLICATION_MUTANTS.map(
-          (each): Quarry => ({
+          (each): HuntTarget => ({
             kind: 'replication',
             name: each.name,
             breaks: each.breaks,
@@ -69,8 +69,13 @@ export function quarries({ minutes, isMesh, nodes, mutant }: HuntOptions): Quarr
 }
 
 /** Hunts one mutant `count` times, with disjoint seed ranges. */
-export async function hunted(quarry: Quarry, first: number, seeds: number, count: number): Promise<Hunted> {
-  const hunts: Caught[] = []
+export async function runHunts(
+  quarry: HuntTarget,
+  first: number,
+  seeds: number,
+  count: number,
+): Promise<HuntSummary> {
+  const hunts: HuntResult[] = []
   for (let i = 0; i < count; i++) hunts.push(await quarry.hunt(first + i * seeds, seeds))
   const isFound = hunts.every(({ by }) => by !== undefined)
   const sorted = hunts.map(each => each.seeds).sort((a, b) => a - b)
@@ -80,15 +85,15 @@ export async function hunted(quarry: Quarry, first: number, seeds: number, count
 /** Hunts every selected mutant. Returns true if all were detected. */
 export async function huntAll(options: Options): Promise<boolean> {
   const { seed, seeds, hunts: count, minutes, json } = options
-  const all = quarries(options)
+  const all = selectTargets(options)
   console.log(
     `${all.length} known bugs, ${count} hunts of ${seeds} seeds at most for each, from seed ${seed}, ${minutes} virtual minutes each`,
   )
-  const found: Hunted[] = []
+  const found: HuntSummary[] = []
   for (const quarry of all) {
-    const each = await hunted(quarry, seed, seeds, count)
+    const each = await runHunts(quarry, seed, seeds, count)
     found.push(each)
-    console.log(lineOf(each, seed, seeds))
+    console.log(formatSummary(each, seed, seeds))
   }
   if (json !== undefined) writeFileSync(json, JSON.stringify(found, null, 2))
   const failed = found.filter(({ median }) => median === undefined).length
@@ -96,7 +101,7 @@ export async function huntAll(options: Options): Promise<boolean> {
   return failed === 0
 }
 
-function lineOf({ quarry, hunts, median }: Hunted, seed: number, seeds: number): string {
+function formatSummary({ quarry, hunts, median }: HuntSummary, seed: number, seeds: number): string {
   const name = `${quarry.kind.padEnd(12)} ${quarry.name.padEnd(44)}`
   const lost = hunts.findIndex(({ by }) => by === undefined)
   if (median === undefined)

@@ -16,7 +16,7 @@ export interface Job {
 }
 
 /** Maximum unreported jobs per process. Running ahead keeps the other processes busy during a slow seed. */
-const AHEAD = 32
+const LOOKAHEAD_JOBS = 32
 
 interface JobOptions {
   readonly processes: number
@@ -40,7 +40,7 @@ export async function* runJobs(
   try {
     for (const job of jobs) {
       results.push(pool.run(job))
-      if (results.length >= processes * AHEAD) yield (await results.shift()) as SeedResult
+      if (results.length >= processes * LOOKAHEAD_JOBS) yield (await results.shift()) as SeedResult
     }
     for (const result of results.splice(0)) yield await result
   } finally {
@@ -53,15 +53,15 @@ export async function runJob(job: Job, runner: SeedRunner): Promise<SeedResult> 
   try {
     return await runner.run(job.seed, job.isAgain)
   } catch (error) {
-    return unfinished(job, String(error instanceof Error ? error.stack : error))
+    return inconclusiveResult(job, String(error instanceof Error ? error.stack : error))
   }
 }
 
 /** The IPC messages to and from a child process. */
-export type Ask = Job
-export type Said = SeedResult
+export type JobRequest = Job
+export type JobResponse = SeedResult
 
-interface Waiting {
+interface PendingJob {
   readonly job: Job
   readonly done: (result: SeedResult) => void
 }
@@ -69,7 +69,7 @@ interface Waiting {
 interface Process {
   readonly child: ChildProcess
   /** The running job, or undefined if the process is idle. */
-  current: Waiting | undefined
+  current: PendingJob | undefined
   watchdog?: NodeJS.Timeout
 }
 
@@ -78,43 +78,45 @@ class Pool {
   readonly #size: number
   readonly #timeoutMs: number | undefined
   readonly #processes = new Set<Process>()
-  readonly #waiting: Waiting[] = []
+  readonly #waiting: PendingJob[] = []
   #isOver = false
 
   constructor(size: number, args: readonly string[], timeoutMs: number | undefined) {
     this.#timeoutMs = timeoutMs
     this.#size = size
     this.#args = args
-    for (const signal of SIGNALS) process.once(signal, this.#stopped)
+    for (const signal of SIGNALS) process.once(signal, this.#onSignal)
   }
 
   /** Never rejects. If the child process dies, the result is marked inconclusive. */
   run(job: Job): Promise<SeedResult> {
     return new Promise(done => {
       this.#waiting.push({ job, done })
-      this.#next()
+      this.#dispatchNext()
     })
   }
 
   end(): void {
     this.#isOver = true
-    for (const signal of SIGNALS) process.off(signal, this.#stopped)
+    for (const signal of SIGNALS) process.off(signal, this.#onSignal)
     for (const { child } of this.#processes) child.kill('SIGKILL')
   }
 
-  #next(): void {
+  #dispatchNext(): void {
     if (this.#isOver || this.#waiting.length === 0) return
     const idle = [...this.#processes].find(({ current }) => current === undefined)
-    const one = idle ?? (this.#processes.size < this.#size ? this.#start() : undefined)
-    if (one === undefined) return
-    one.current = this.#waiting.shift()
-    one.child.send(one.current?.job as Ask)
+    const worker = idle ?? (this.#processes.size < this.#size ? this.#start() : undefined)
+    if (worker === undefined) return
+    worker.current = this.#waiting.shift()
+    worker.child.send(worker.current?.job as JobRequest)
     const timeoutMs = this.#timeoutMs
     if (timeoutMs === undefined) return
-    one.watchdog = setTimeout(() => {
-      one.current?.done(unfinished(one.current.job, `the seed did not finish within ${timeoutMs / 1000} s`))
-      this.#processes.delete(one)
-      one.child.kill('SIGKILL')
+    worker.watchdog = setTimeout(() => {
+      worker.current?.done(
+        inconclusiveResult(worker.current.job, `the seed did not finish within ${timeoutMs / 1000} s`),
+      )
+      this.#processes.delete(worker)
+      worker.child.kill('SIGKILL')
     }, timeoutMs)
   }
 
@@ -123,29 +125,32 @@ class Pool {
       // Results contain values that JSON cannot represent.
       serialization: 'advanced',
     })
-    const one: Process = { child, current: undefined }
-    this.#processes.add(one)
+    const worker: Process = { child, current: undefined }
+    this.#processes.add(worker)
     const finished = (result: SeedResult): void => {
-      const { current } = one
-      clearTimeout(one.watchdog)
-      one.current = undefined
+      const { current } = worker
+      clearTimeout(worker.watchdog)
+      worker.current = undefined
       current?.done(result)
-      this.#next()
+      this.#dispatchNext()
     }
-    child.on('message', (said: Said) => finished(said))
+    child.on('message', (response: JobResponse) => finished(response))
     child.once('exit', (code, signal) => {
-      this.#processes.delete(one)
+      this.#processes.delete(worker)
       finished(
-        unfinished(one.current?.job, `the process that ran it ended: ${signal ?? `exit code ${code}`}`),
+        inconclusiveResult(
+          worker.current?.job,
+          `the process that ran it ended: ${signal ?? `exit code ${code}`}`,
+        ),
       )
     })
     // Sending fails if the child has died. The exit handler reports that.
     child.on('error', () => {})
-    return one
+    return worker
   }
 
   /** Kills all children on a signal such as Ctrl-C, and then raises the signal again. */
-  readonly #stopped = (signal: NodeJS.Signals): void => {
+  readonly #onSignal = (signal: NodeJS.Signals): void => {
     this.end()
     process.kill(process.pid, signal)
   }
@@ -153,7 +158,7 @@ class Pool {
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
-function unfinished(job: Job | undefined, text: string): SeedResult {
+function inconclusiveResult(job: Job | undefined, text: string): SeedResult {
   const seed = job?.seed ?? Number.NaN
   const failures = distinctFailures([{ kind: 'inconclusive', checker: 'simulator', text }])
   return { seed, hash: 'none', faults: [text], failures, latest: [], counters: {}, virtualMs: 0, events: 0 }

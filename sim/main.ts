@@ -23,7 +23,7 @@ async function main(args: string[]): Promise<number> {
     console.log(USAGE)
     return 0
   }
-  const bug = options.scenario?.said.mutant
+  const bug = options.scenario?.content.mutant
   if (bug !== undefined && options.mutant === undefined)
     console.log(`without its known bug: --mutant ${bug} puts it in`)
   if (options.mutants) return (await huntAll(options)) ? 0 : 1

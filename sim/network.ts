@@ -7,9 +7,15 @@
  */
 
 import { invariant } from '../src/errors.ts'
-import type { DialFailure, DisconnectReason, Network, NetworkEvents, Plane } from '../src/ports/network.ts'
+import type {
+  DialFailure,
+  DisconnectReason,
+  Network,
+  NetworkChannel,
+  NetworkEvents,
+} from '../src/ports/network.ts'
 import { connectionBetween } from './network/connection.ts'
-import { Dialler, type DiallerHolder } from './network/dialler.ts'
+import { Dialler, type DiallerOwner } from './network/dialler.ts'
 import type { HostedNetwork, SimulatedHost, Socket } from './network/host.ts'
 import { SimulatedTopics } from './network/topics.ts'
 import type { SimulatedProcess } from './process.ts'
@@ -22,35 +28,35 @@ export interface NetworkOptions {
   readonly secret?: string
   /** Whether the node accepts inbound connections. Default: true. */
   readonly listens?: boolean
-  readonly frameBytesMax?: Readonly<Record<Plane, number>>
+  readonly frameBytesMax?: Readonly<Record<NetworkChannel, number>>
   /**
    * Flow-control window per peer. It must hold two maximum-size frames, because credit is returned half a window at a
    * time.
    */
-  readonly creditBytes?: Readonly<Record<Plane, number>>
+  readonly creditBytes?: Readonly<Record<NetworkChannel, number>>
 }
 
 const FRAME_BYTES_MAX = { liveness: 65_536, replication: 65_536, bulk: 262_144, calls: 262_144 } as const
 const CREDIT_BYTES = { liveness: 131_072, replication: 1_048_576, bulk: 4_194_304, calls: 4_194_304 } as const
 
-export class SimulatedNetwork implements Network, DiallerHolder {
+export class SimulatedNetwork implements Network, DiallerOwner {
   readonly self: string
   readonly secret: string
   readonly process: SimulatedProcess
   readonly host: SimulatedHost
-  readonly frameBytesMax: Readonly<Record<Plane, number>>
-  readonly creditBytes: Readonly<Record<Plane, number>>
+  readonly frameBytesMax: Readonly<Record<NetworkChannel, number>>
+  readonly creditBytes: Readonly<Record<NetworkChannel, number>>
   readonly topics = new SimulatedTopics(this)
   readonly #listens: boolean
   #events: NetworkEvents | undefined
   #state: 'new' | 'up' | 'over' = 'new'
   readonly #diallers = new Map<string, Dialler>()
   /** Open sockets by peer ID. */
-  readonly #ends = new Map<string, Socket>()
+  readonly #sockets = new Map<string, Socket>()
   /** Inbound sockets whose handshake has not finished. */
   readonly #opening = new Set<Socket>()
   /** Sockets closed by `disconnect()` whose `disconnected` event is still pending, by peer ID. */
-  readonly #farewells = new Map<string, Socket>()
+  readonly #pendingDisconnects = new Map<string, Socket>()
 
   constructor(host: SimulatedHost, process: SimulatedProcess, options: NetworkOptions) {
     this.host = host
@@ -67,7 +73,7 @@ export class SimulatedNetwork implements Network, DiallerHolder {
       )
     }
     host.attach(this)
-    process.onDeath(powerCut => this.#died(powerCut))
+    process.onDeath(powerCut => this.#onProcessDeath(powerCut))
   }
 
   get addresses(): readonly string[] {
@@ -83,17 +89,17 @@ export class SimulatedNetwork implements Network, DiallerHolder {
   }
 
   get ends(): Iterable<Socket> {
-    return this.#ends.values()
+    return this.#sockets.values()
   }
 
-  endWith(peer: string): Socket | undefined {
-    return this.#ends.get(peer)
+  socketTo(peer: string): Socket | undefined {
+    return this.#sockets.get(peer)
   }
 
   start(events: NetworkEvents): Promise<void> {
     invariant(this.#state === 'new', 'a network is started once')
     this.#events = events
-    return this.#soon(() => {
+    return this.#defer(() => {
       if (this.#state === 'new') this.#state = 'up'
     })
   }
@@ -110,37 +116,37 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     this.#diallers.delete(address)
   }
 
-  isSought(address: string): boolean {
+  isFirstContactPending(address: string): boolean {
     return this.#diallers.get(address)?.isSought === true
   }
 
   disconnect(peer: string): void {
-    const end = this.#ends.get(peer)
+    const end = this.#sockets.get(peer)
     if (end === undefined) return
-    this.#ends.delete(peer)
-    this.#farewells.set(peer, end)
+    this.#sockets.delete(peer)
+    this.#pendingDisconnects.set(peer, end)
     end.close(true)
-    this.process.clock.defer(() => this.#sayFarewell(peer))
+    this.process.clock.defer(() => this.#flushDisconnect(peer))
   }
 
-  send(peer: string, plane: Plane, frame: Uint8Array): boolean {
+  send(peer: string, plane: NetworkChannel, frame: Uint8Array): boolean {
     const max = this.frameBytesMax[plane]
     invariant(frame.length >= 1 && frame.length <= max, `a frame of ${plane} has 1 to ${max} bytes`)
-    return this.#ends.get(peer)?.send(plane, frame) ?? false
+    return this.#sockets.get(peer)?.send(plane, frame) ?? false
   }
 
   stop(): Promise<void> {
-    if (this.#state !== 'over') this.#end(true)
-    return this.#soon(() => {})
+    if (this.#state !== 'over') this.#shutDown(true)
+    return this.#defer(() => {})
   }
 
   // --- called by diallers
 
-  meet(far: HostedNetwork, address: string): Socket {
+  establishConnection(far: HostedNetwork, address: string): Socket {
     // If both sides dial concurrently, the second reuses the first connection, even if one end is still opening.
-    for (const end of [this.#ends.get(far.self), far.endWith(this.self)?.other]) {
-      const stands = end !== undefined && end.state !== 'closed' && end.other.state !== 'closed'
-      if (stands && end.holder === this && end.other.holder === far) return end
+    for (const end of [this.#sockets.get(far.self), far.socketTo(this.self)?.other]) {
+      const isAlive = end !== undefined && end.state !== 'closed' && end.other.state !== 'closed'
+      if (isAlive && end.holder === this && end.other.holder === far) return end
     }
     const [near, other] = connectionBetween(this, far, address)
     far.expect(other)
@@ -148,7 +154,7 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     this.host.switch.packet('handshake', this.host, far.host, isOver, () =>
       far.process.deliver(() => far.accept(other)),
     )
-    this.#take(near)
+    this.#openSocket(near)
     return near
   }
 
@@ -165,10 +171,10 @@ export class SimulatedNetwork implements Network, DiallerHolder {
 
   accept(end: Socket): void {
     this.#opening.delete(end)
-    if (this.#state === 'up' && end.state === 'opening') this.#take(end)
+    if (this.#state === 'up' && end.state === 'opening') this.#openSocket(end)
   }
 
-  received(end: Socket, plane: Plane, frame: Uint8Array): void {
+  received(end: Socket, plane: NetworkChannel, frame: Uint8Array): void {
     if (frame.length > this.frameBytesMax[plane]) {
       this.#drop(end, 'closed')
       return
@@ -177,7 +183,7 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     this.#events?.frame(end.peer, plane, frame)
   }
 
-  hasRoom(end: Socket, plane: Plane): void {
+  onDrained(end: Socket, plane: NetworkChannel): void {
     this.#events?.drained(end.peer, plane)
   }
 
@@ -187,17 +193,17 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     else this.#drop(end, why)
   }
 
-  #take(end: Socket): void {
+  #openSocket(end: Socket): void {
     const { peer } = end
-    const old = this.#ends.get(peer)
+    const old = this.#sockets.get(peer)
     if (old !== undefined) this.#drop(old, 'reset')
-    this.#sayFarewell(peer)
+    this.#flushDisconnect(peer)
     // A `disconnected` listener may have stopped the network.
     if (this.#state !== 'up') {
       end.close(true)
       return
     }
-    this.#ends.set(peer, end)
+    this.#sockets.set(peer, end)
     end.open()
     this.process.trace.mark(KIND.connection, 0)
     this.topics.connected(end)
@@ -205,50 +211,50 @@ export class SimulatedNetwork implements Network, DiallerHolder {
   }
 
   #drop(end: Socket, why: DisconnectReason): void {
-    this.#ends.delete(end.peer)
+    this.#sockets.delete(end.peer)
     end.close(true)
-    this.#tellDisconnected(end, why)
+    this.#emitDisconnected(end, why)
   }
 
-  #sayFarewell(peer: string): void {
-    const end = this.#farewells.get(peer)
+  #flushDisconnect(peer: string): void {
+    const end = this.#pendingDisconnects.get(peer)
     if (end === undefined) return
-    this.#farewells.delete(peer)
-    this.#tellDisconnected(end, 'closed')
+    this.#pendingDisconnects.delete(peer)
+    this.#emitDisconnected(end, 'closed')
   }
 
-  #tellDisconnected(end: Socket, why: DisconnectReason): void {
+  #emitDisconnected(end: Socket, why: DisconnectReason): void {
     this.process.trace.mark(KIND.connection, why.length)
     this.topics.disconnected(end)
     this.#events?.disconnected(end.peer, why)
   }
 
-  #died(powerCut: boolean): void {
+  #onProcessDeath(powerCut: boolean): void {
     if (this.#state === 'over') {
       if (powerCut) this.host.powerOff([])
       return
     }
-    const others = [...this.#ends.values(), ...this.#opening].map(end => end.other)
-    this.#end(!powerCut)
+    const others = [...this.#sockets.values(), ...this.#opening].map(end => end.other)
+    this.#shutDown(!powerCut)
     if (!powerCut) return
     this.host.powerOff(others)
-    for (const other of others) other.becomeGhost()
+    for (const other of others) other.markHalfOpen()
   }
 
   /** Stops all events and closes every connection. */
-  #end(tell: boolean): void {
+  #shutDown(sendsReset: boolean): void {
     this.#state = 'over'
     this.#events = undefined
     for (const dialler of this.#diallers.values()) dialler.cancel()
     this.#diallers.clear()
-    this.#farewells.clear()
-    const ends = [...this.#ends.values(), ...this.#opening]
-    this.#ends.clear()
+    this.#pendingDisconnects.clear()
+    const ends = [...this.#sockets.values(), ...this.#opening]
+    this.#sockets.clear()
     this.#opening.clear()
-    for (const end of ends) end.close(tell)
+    for (const end of ends) end.close(sendsReset)
   }
 
-  #soon(then: () => void): Promise<void> {
+  #defer(then: () => void): Promise<void> {
     return new Promise(resolve => {
       this.process.clock.defer(() => {
         then()

@@ -25,7 +25,7 @@ interface NodePorts {
 }
 
 /** The first byte of the journal's keys. */
-const JOURNAL = 0x6a
+const JOURNAL_KEY_PREFIX = 0x6a
 
 export class SimulatedNode {
   readonly #ports: NodePorts
@@ -35,7 +35,7 @@ export class SimulatedNode {
   engine: Engine | undefined
   process: SimulatedProcess | undefined
   /** Set by a fault that is expected to stop the engine. Any other engine failure is a violation. */
-  mayDie: string | undefined
+  expectedFailure: string | undefined
   #boot: Boot | undefined
   #endOutage: (() => void) | undefined
   #ready = false
@@ -43,7 +43,7 @@ export class SimulatedNode {
   restarts = true
   /** Whether the engine died unexpectedly, which ends the simulation. */
   isLost = false
-  #restartSoon = false
+  #isRestartScheduled = false
 
   constructor(
     ports: NodePorts,
@@ -68,7 +68,7 @@ export class SimulatedNode {
   start(): void {
     if (this.engine !== undefined) return
     const { clock, history, trace, disk, random } = this.#ports
-    this.#endOutage ??= history.disturb('down')
+    this.#endOutage ??= history.beginFault('down')
     const process = new SimulatedProcess(clock, trace, random)
     const store = new ProcessStore(this.#hook(new SimulatedStore(disk)), process)
     const seed = Math.floor(random.float() * 2 ** 32)
@@ -85,17 +85,17 @@ export class SimulatedNode {
     this.process = process
     this.engine = engine
     trace.note(`boot ${boot.number}`)
-    engine.stopped.catch((error: unknown) => this.#died(engine, error))
+    engine.stopped.catch((error: unknown) => this.#onEngineFailure(engine, error))
     store
       .open()
       .then(() => engine.start())
       .then(
-        () => this.#started(engine, process, boot),
-        (error: unknown) => this.#died(engine, error),
+        () => this.#onStarted(engine, process, boot),
+        (error: unknown) => this.#onEngineFailure(engine, error),
       )
   }
 
-  #started(engine: Engine, process: SimulatedProcess, boot: Boot): void {
+  #onStarted(engine: Engine, process: SimulatedProcess, boot: Boot): void {
     const { clock, trace } = this.#ports
     if (this.engine !== engine) return
     boot.readyAt = clock.monotonic()
@@ -120,7 +120,7 @@ export class SimulatedNode {
     const { trace, history, random } = this.#ports
     trace.note(`crash, ${options.powerCut === false ? 'killed' : 'power cut'}`)
     history.count('crashes')
-    this.#gone('crash', options)
+    this.#onExit('crash', options)
     if (random.float() < 0.7) this.#clients[0]?.die()
     for (const client of this.#clients) client.disconnect()
     this.#restart()
@@ -128,10 +128,10 @@ export class SimulatedNode {
 
   /** Whether a write to this key may be torn. The engine must tolerate torn journal writes. */
   static mayTear(key: Uint8Array): boolean {
-    return key[0] === JOURNAL
+    return key[0] === JOURNAL_KEY_PREFIX
   }
 
-  #died(engine: Engine, error: unknown): void {
+  #onEngineFailure(engine: Engine, error: unknown): void {
     if (this.engine !== engine) return
     const { trace, history } = this.#ports
     const why = error instanceof Error ? error.message : String(error)
@@ -139,15 +139,15 @@ export class SimulatedNode {
     // Startup needs some disk space. Failing with STORE_FULL is expected, and the node is restarted.
     const noSpaceToStart = !this.#ready && isCarillonError(error, 'STORE_FULL')
     if (noSpaceToStart) history.count('starts without space')
-    else if (this.mayDie === undefined) {
+    else if (this.expectedFailure === undefined) {
       const stack =
         error instanceof Error ? (error.cause instanceof Error ? error.cause.stack : error.stack) : ''
       history.fault(`the engine died: ${why}\n${stack ?? ''}`)
       this.isLost = true
       this.restarts = false
-    } else history.count(`died: ${this.mayDie}`)
-    this.mayDie = undefined
-    this.#gone('died', { powerCut: this.#ports.random.float() < 0.5 })
+    } else history.count(`died: ${this.expectedFailure}`)
+    this.expectedFailure = undefined
+    this.#onExit('died', { powerCut: this.#ports.random.float() < 0.5 })
     for (const client of this.#clients) client.disconnect()
     this.#restart()
   }
@@ -157,17 +157,17 @@ export class SimulatedNode {
     const { engine } = this
     if (engine === undefined) return
     await engine.stop(graceMs)
-    if (this.engine === engine) this.#gone('stopped', { powerCut: true })
+    if (this.engine === engine) this.#onExit('stopped', { powerCut: true })
   }
 
-  #gone(how: NonNullable<Boot['how']>, options: CrashOptions): void {
+  #onExit(how: NonNullable<Boot['how']>, options: CrashOptions): void {
     const { clock, disk, history } = this.#ports
     if (this.#boot !== undefined) {
       this.#boot.endedAt = clock.monotonic()
       this.#boot.how = how
     }
     this.#ready = false
-    this.#endOutage ??= history.disturb('down')
+    this.#endOutage ??= history.beginFault('down')
     // Messages that were already sent are in the kernel's buffers, and can still arrive.
     this.process?.die()
     disk.crash(options)
@@ -175,12 +175,12 @@ export class SimulatedNode {
   }
 
   #restart(): void {
-    if (!this.restarts || this.#restartSoon) return
-    this.#restartSoon = true
-    const dice = this.#ports.random.float()
-    const wait = dice < 0.75 ? 50 + dice * 2000 : dice < 0.95 ? 20_000 * dice : 150_000 * dice
+    if (!this.restarts || this.#isRestartScheduled) return
+    this.#isRestartScheduled = true
+    const roll = this.#ports.random.float()
+    const wait = roll < 0.75 ? 50 + roll * 2000 : roll < 0.95 ? 20_000 * roll : 150_000 * roll
     this.#ports.clock.setTimer(wait, () => {
-      this.#restartSoon = false
+      this.#isRestartScheduled = false
       this.start()
     })
   }

@@ -24,9 +24,9 @@ export class SimulatedProcess {
   /** Delay that is currently added to every event. */
   #lagMs = 0
   /** Delayed events. Each timer delivers the oldest one, which preserves their order. */
-  readonly #late: Array<() => void> = []
+  readonly #delayedEvents: Array<() => void> = []
   #lateUntil = Number.NEGATIVE_INFINITY
-  #mourners: Array<(powerCut: boolean) => void> = []
+  #deathListeners: Array<(powerCut: boolean) => void> = []
   /** Timers that were active when the process ended. */
   timersAtEnd = 0
   /** Total time for which the machine was suspended. As on Linux, the monotonic clock and timers exclude it. */
@@ -54,14 +54,14 @@ export class SimulatedProcess {
     this.timersAtEnd = this.clock.pending
     this.#dead = true
     this.#waiting = []
-    this.#late.length = 0
+    this.#delayedEvents.length = 0
     this.clock.cancelAll()
-    for (const mourner of this.#mourners.splice(0)) mourner(powerCut)
+    for (const listener of this.#deathListeners.splice(0)) listener(powerCut)
   }
 
   /** Registers a listener that is called when the process dies. */
-  onDeath(mourner: (powerCut: boolean) => void): void {
-    this.#mourners.push(mourner)
+  onDeath(listener: (powerCut: boolean) => void): void {
+    this.#deathListeners.push(listener)
   }
 
   /** Pauses or resumes the delivery of events. */
@@ -99,7 +99,7 @@ export class SimulatedProcess {
   /** Runs a callback in the process, subject to any lag or pause. Drops the callback if the process is dead. */
   deliver(callback: () => void): void {
     if (this.#dead) return
-    if (this.#lagMs > 0 || this.#late.length > 0) this.#deliverLate(callback)
+    if (this.#lagMs > 0 || this.#delayedEvents.length > 0) this.#deliverLate(callback)
     else this.deliverNow(callback)
   }
 
@@ -113,15 +113,15 @@ export class SimulatedProcess {
   #deliverLate(callback: () => void): void {
     const now = this.#virtual.monotonic()
     this.#lateUntil = Math.max(this.#lateUntil, now + this.#lagMs)
-    this.#late.push(callback)
+    this.#delayedEvents.push(callback)
     this.#virtual.setTimer(this.#lateUntil - now, () => {
-      const first = this.#late.shift()
+      const first = this.#delayedEvents.shift()
       if (first !== undefined) this.deliverNow(first)
     })
   }
 
   /** Wraps an external promise so that it settles as an event of this process. */
-  seen<T>(promise: Promise<T>): Promise<T> {
+  wrapPromise<T>(promise: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       promise.then(
         value => this.deliver(() => resolve(value)),
@@ -222,7 +222,7 @@ export class ProcessStore implements Store {
   }
 
   open(): Promise<void> {
-    return this.#process.seen(this.#store.open())
+    return this.#process.wrapPromise(this.#store.open())
   }
 
   write(ops: readonly StoreOp[], options: { readonly sync: boolean }): Promise<void> {
@@ -232,40 +232,40 @@ export class ProcessStore implements Store {
       trace.markBytes(KIND.write, op.key)
       if (op.type === 'put') trace.markBytes(KIND.write, op.value)
     }
-    return this.#process.seen(this.#store.write(ops, options))
+    return this.#process.wrapPromise(this.#store.write(ops, options))
   }
 
   get(key: Uint8Array): Promise<Uint8Array | undefined> {
-    return this.#process.seen(this.#store.get(key))
+    return this.#process.wrapPromise(this.#store.get(key))
   }
 
   getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
     this.#process.trace.mark(KIND.read, keys.length)
-    return this.#process.seen(this.#store.getMany(keys))
+    return this.#process.wrapPromise(this.#store.getMany(keys))
   }
 
   cursor(options: CursorOptions): StoreCursor {
     const cursor = this.#store.cursor(options)
     return {
-      next: max => this.#process.seen(cursor.next(max)),
-      close: () => this.#process.seen(cursor.close()),
+      next: max => this.#process.wrapPromise(cursor.next(max)),
+      close: () => this.#process.wrapPromise(cursor.close()),
     }
   }
 
   clear(range: KeyRange): Promise<void> {
     this.#process.trace.mark(KIND.write, 2)
-    return this.#process.seen(this.#store.clear(range))
+    return this.#process.wrapPromise(this.#store.clear(range))
   }
 
   reopen(): Promise<void> {
-    return this.#process.seen(this.#store.reopen())
+    return this.#process.wrapPromise(this.#store.reopen())
   }
 
   space(): Promise<{ freeBytes: number; totalBytes: number }> {
-    return this.#process.seen(this.#store.space())
+    return this.#process.wrapPromise(this.#store.space())
   }
 
   close(): Promise<void> {
-    return this.#process.seen(this.#store.close())
+    return this.#process.wrapPromise(this.#store.close())
   }
 }

@@ -6,31 +6,31 @@
 
 import { readdirSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { meshBug } from './mesh/old-bugs.ts'
+import { findMeshMutant } from './mesh/old-bugs.ts'
 import { runPlan } from './mesh/run.ts'
 import { planOf, readScenario, type Scenario, writeScenario } from './mesh/scenario.ts'
-import { judgeOf } from './mesh/shrink.ts'
+import { checkerNameOf } from './mesh/shrink.ts'
 
 const FOLDER = join(import.meta.dirname, 'scenarios')
 const TRIES_MAX = 300
 
-async function judgesOf(scenario: Scenario, mutant: string | undefined): Promise<readonly string[]> {
+async function failingCheckers(scenario: Scenario, mutant: string | undefined): Promise<readonly string[]> {
   const { seed, minutes } = scenario
-  const { faults } = await runPlan(planOf(scenario), { seed, minutes, mutant: meshBug(mutant) })
-  return faults.map(judgeOf)
+  const { faults } = await runPlan(planOf(scenario), { seed, minutes, mutant: findMeshMutant(mutant) })
+  return faults.map(checkerNameOf)
 }
 
-async function isGood(scenario: Scenario): Promise<boolean> {
+async function reproducesBug(scenario: Scenario): Promise<boolean> {
   const { mutant, judge = '' } = scenario
-  if (mutant !== undefined && !(await judgesOf(scenario, mutant)).includes(judge)) return false
-  return (await judgesOf(scenario, undefined)).length === 0
+  if (mutant !== undefined && !(await failingCheckers(scenario, mutant)).includes(judge)) return false
+  return (await failingCheckers(scenario, undefined)).length === 0
 }
 
 /** Tries the scenario's current seed first, and then counts up from 1. */
-async function seedOf(scenario: Scenario): Promise<number | undefined> {
+async function findSeed(scenario: Scenario): Promise<number | undefined> {
   for (let i = 0; i <= TRIES_MAX; i++) {
     const seed = i === 0 ? scenario.seed : i
-    if (await isGood({ ...scenario, seed })) return seed
+    if (await reproducesBug({ ...scenario, seed })) return seed
   }
   return undefined
 }
@@ -41,7 +41,7 @@ for (const file of readdirSync(FOLDER)) {
   if (chosen.length > 0 && !chosen.includes(name)) continue
   const path = join(FOLDER, file)
   const scenario = readScenario(path)
-  const seed = await seedOf(scenario)
+  const seed = await findSeed(scenario)
   if (seed === undefined) {
     console.log(`${name}: none of ${TRIES_MAX} seeds will do`)
     process.exitCode = 1

@@ -25,7 +25,7 @@ export interface RunOptions {
   readonly verbose?: boolean | undefined
 }
 
-export class RunHistory {
+export class SimulationHistory {
   readonly clock: VirtualClock
   /** Violations that were found during the run. */
   readonly faults: string[] = []
@@ -48,7 +48,7 @@ export class RunHistory {
     this.counters[name] = (this.counters[name] ?? 0) + by
   }
 
-  most(name: string, value: number): void {
+  recordMax(name: string, value: number): void {
     this.counters[name] = Math.max(this.counters[name] ?? 0, value)
   }
 
@@ -61,20 +61,20 @@ export class RunHistory {
 export interface World {
   run(): Promise<void>
   /** Runs all checkers, and calls `fail` for each violation. */
-  judge(fail: (checker: string, text: string, kind?: FailureKind) => void): void
+  runCheckers(fail: (checker: string, text: string, kind?: FailureKind) => void): void
   /** Returns an explanation if the simulation did too little work to be meaningful. */
   tooLittleWork(): string | undefined
   recording(): Recording
 }
 
 /** Maximum number of violations reported per checker. */
-const TOLD_MAX = 5
+const REPORTED_VIOLATIONS_MAX = 5
 const ABORTED = 'the simulation itself failed'
 
 /** Runs and checks one simulation. Only the mutant uses `random`. */
 export async function runWorld(
   options: RunOptions,
-  history: RunHistory,
+  history: SimulationHistory,
   random: Random,
   make: (trace: Trace, storeHook: StoreHook | undefined) => World,
 ): Promise<SeedResult> {
@@ -98,10 +98,11 @@ export async function runWorld(
   // Skip the checkers if the simulation was aborted, because it has already failed.
   const violations: Failure[] = []
   if (Number.isFinite(history.endedAt))
-    world.judge((checker, text, kind = 'safety') => violations.push({ kind, checker, text }))
+    world.runCheckers((checker, text, kind = 'safety') => violations.push({ kind, checker, text }))
   for (const [name, found] of Map.groupBy(violations, ({ checker }) => checker)) {
-    for (const { text } of found.slice(0, TOLD_MAX)) faults.push(`${name}: ${text}`)
-    if (found.length > TOLD_MAX) faults.push(`${name}: and ${found.length - TOLD_MAX} more`)
+    for (const { text } of found.slice(0, REPORTED_VIOLATIONS_MAX)) faults.push(`${name}: ${text}`)
+    if (found.length > REPORTED_VIOLATIONS_MAX)
+      faults.push(`${name}: and ${found.length - REPORTED_VIOLATIONS_MAX} more`)
   }
   const tooLittle = history.faults.length === 0 ? world.tooLittleWork() : undefined
   if (tooLittle !== undefined) {

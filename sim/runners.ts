@@ -4,7 +4,7 @@
  */
 
 import type { Options } from './command-line.ts'
-import { meshBug } from './mesh/old-bugs.ts'
+import { findMeshMutant } from './mesh/old-bugs.ts'
 import { planMesh } from './mesh/planner.ts'
 import { runMesh, runPlan } from './mesh/run.ts'
 import { planOf } from './mesh/scenario.ts'
@@ -17,27 +17,32 @@ export function runnerOf(options: Options): SeedRunner {
   return options.isMesh ? meshRunner(options) : nodeRunner(options)
 }
 
-function scenarioRunner(options: Options, { file, said }: NonNullable<Options['scenario']>): SeedRunner {
+function scenarioRunner(
+  options: Options,
+  { file, content: said }: NonNullable<Options['scenario']>,
+): SeedRunner {
   const { minutes, mutant: name } = options
-  const mutant = meshBug(name)
-  const [option, title] = wordsOf(name)
+  const mutant = findMeshMutant(name)
+  const [option, title] = mutantLabels(name)
   const plan = planOf(said)
   return {
-    run: (seed, isAgain) => runPlan(plan, { seed, minutes, mutant, ...lookOf(options, seed, isAgain) }),
+    run: (seed, isRerun) =>
+      runPlan(plan, { seed, minutes, mutant, ...outputOptionsFor(options, seed, isRerun) }),
     options: ` --scenario ${file}${option}`,
     title: `${minutes} virtual minutes each, scenario ${file}${title}`,
     canShrink: true,
     mixOf: () => file,
-    work: workOfMesh,
+    work: describeMeshWork,
   }
 }
 
 function nodeRunner(options: Options): SeedRunner {
   const { minutes, mix, mutant: name } = options
   const mutant = MUTANTS.find(each => each.name === name)
-  const [option, title] = wordsOf(name)
+  const [option, title] = mutantLabels(name)
   return {
-    run: (seed, isAgain) => runSeed({ seed, minutes, mix, mutant, ...lookOf(options, seed, isAgain) }),
+    run: (seed, isRerun) =>
+      runSeed({ seed, minutes, mix, mutant, ...outputOptionsFor(options, seed, isRerun) }),
     options: ` --minutes ${minutes} --mix ${mix}${option}`,
     title: `${minutes} virtual minutes each, mix ${mix}${title}`,
     canShrink: false,
@@ -48,33 +53,34 @@ function nodeRunner(options: Options): SeedRunner {
 
 function meshRunner(options: Options): SeedRunner {
   const { minutes, mix, nodes, mutant: name } = options
-  const mutant = meshBug(name)
-  const [option, title] = wordsOf(name)
+  const mutant = findMeshMutant(name)
+  const [option, title] = mutantLabels(name)
   return {
-    run: (seed, isAgain) => runMesh({ seed, minutes, mix, nodes, mutant, ...lookOf(options, seed, isAgain) }),
+    run: (seed, isRerun) =>
+      runMesh({ seed, minutes, mix, nodes, mutant, ...outputOptionsFor(options, seed, isRerun) }),
     options: ` --minutes ${minutes} --mix ${mix}${nodes === undefined ? ' --mesh' : ` --nodes ${nodes}`}${option}`,
     title: `${minutes} virtual minutes each, mix ${mix}${nodes === undefined ? ', meshes' : `, meshes of ${nodes}`}${title}`,
     canShrink: true,
     mixOf: seed => planMesh({ seed, minutes, mix, nodes }).mix,
-    work: workOfMesh,
+    work: describeMeshWork,
   }
 }
 
-function workOfMesh({ drawn, counters }: SeedResult): string {
+function describeMeshWork({ drawn, counters }: SeedResult): string {
   const attempts = counters.attempts === undefined ? '' : `, ${counters.attempts} attempts`
   return `${drawn}, ${counters.views ?? 0} views${attempts}`
 }
 
-function wordsOf(mutant: string | undefined): [option: string, title: string] {
+function mutantLabels(mutant: string | undefined): [option: string, title: string] {
   return mutant === undefined ? ['', ''] : [` --mutant ${mutant}`, `, mutant ${mutant}`]
 }
 
 /** Returns the output options for one seed. Only the last seed writes the trace file. */
-function lookOf(
+function outputOptionsFor(
   { trace, verbose, html, seed: first, seeds }: Options,
   seed: number,
-  isAgain: boolean,
+  isRerun: boolean,
 ): { traceFile?: string | undefined; verbose?: boolean; recorded?: boolean } {
-  if (isAgain) return {}
+  if (isRerun) return {}
   return { traceFile: seed === first + seeds - 1 ? trace : undefined, verbose, recorded: html !== undefined }
 }

@@ -22,7 +22,7 @@ export interface SeedResult {
 
 export interface SeedRunner {
   /** Runs a seed. A rerun checks determinism, so only its hash is needed. */
-  run(seed: number, isAgain: boolean): Promise<SeedResult>
+  run(seed: number, isRerun: boolean): Promise<SeedResult>
   /** The command-line options needed to replay a seed, each with a leading space. */
   readonly options: string
   /** A description of the options, for the first line of output. */

@@ -10,7 +10,7 @@ import { failureSummary, type SeedFailure } from './failures.ts'
 import { type Job, runJobs } from './jobs.ts'
 import type { SeedResult, SeedRunner } from './seed-runner.ts'
 import type { Recording } from './viewer/recording.ts'
-import { type PageParts, pageOf } from './viewer/write.ts'
+import { type PageParts, renderViewerHtml } from './viewer/write.ts'
 
 /** Returns true if all seeds passed. `args` is the command line to pass to child processes. */
 export async function runSeeds(
@@ -22,20 +22,20 @@ export async function runSeeds(
   const { title } = runner
   console.log(`seeds ${first} to ${first + seeds - 1}, ${title}`)
   const from = performance.now()
-  const sums = new Sums()
+  const sums = new Totals()
   /** The seed to show in the timeline viewer: the first failing seed, or else the last seed. */
-  let shown: Shown | undefined
-  const isTwice = (seed: number): boolean => determinism || seed === first
+  let shown: ViewerSeed | undefined
+  const runsTwice = (seed: number): boolean => determinism || seed === first
   const all = Array.from({ length: seeds }, (_, i) => first + i)
-  const results = runJobs(jobsOf(all, isTwice), runner, { processes, args, timeoutMs: options.timeoutMs })
+  const results = runJobs(jobsOf(all, runsTwice), runner, { processes, args, timeoutMs: options.timeoutMs })
   try {
     for (const seed of all) {
       const result = await nextOf(results)
       const faults = [...result.faults]
       const failures = [...result.failures]
-      if (isTwice(seed)) {
+      if (runsTwice(seed)) {
         const again = await nextOf(results)
-        sums.ran(again)
+        sums.addWork(again)
         if (again.hash !== result.hash) {
           const text = `not deterministic: ${result.hash}, then ${again.hash}`
           faults.push(text)
@@ -65,17 +65,17 @@ export async function runSeeds(
   console.log(summary(figures))
   if (json !== undefined) writeFileSync(json, JSON.stringify(figures, null, 2))
   if (html !== undefined && shown !== undefined) {
-    writeFileSync(html, pageOf(partsOf(shown, title)))
+    writeFileSync(html, renderViewerHtml(partsOf(shown, title)))
     console.log(`page of seed ${shown.result.seed}: ${html}`)
   }
   return sums.failed.length === 0
 }
 
 /** Creates one job per seed, and a second job for each seed whose determinism is checked. */
-function jobsOf(seeds: readonly number[], isTwice: (seed: number) => boolean): Job[] {
+function jobsOf(seeds: readonly number[], runsTwice: (seed: number) => boolean): Job[] {
   return seeds.flatMap(seed => {
     const once = { seed, isAgain: false }
-    return isTwice(seed) ? [once, { seed, isAgain: true }] : [once]
+    return runsTwice(seed) ? [once, { seed, isAgain: true }] : [once]
   })
 }
 
@@ -86,7 +86,7 @@ async function nextOf(results: AsyncGenerator<SeedResult>): Promise<SeedResult> 
 }
 
 /** Accumulates the results of all seeds. */
-class Sums {
+class Totals {
   readonly failed: number[] = []
   readonly failures: SeedFailure[] = []
   readonly #totals: Record<string, number> = {}
@@ -100,11 +100,11 @@ class Sums {
       const sum = this.#totals[name] ?? 0
       this.#totals[name] = / max\b/.test(name) ? Math.max(sum, count) : sum + count
     }
-    this.ran(result)
+    this.addWork(result)
   }
 
   /** Adds a run's virtual time and events. Determinism reruns also count. */
-  ran({ virtualMs, events }: Pick<SeedResult, 'virtualMs' | 'events'>): void {
+  addWork({ virtualMs, events }: Pick<SeedResult, 'virtualMs' | 'events'>): void {
     this.#virtualMs += virtualMs
     this.#events += events
   }
@@ -120,14 +120,14 @@ class Sums {
   }
 }
 
-interface Shown {
+interface ViewerSeed {
   readonly result: SeedResult
   readonly recording: Recording
   readonly faults: readonly string[]
   readonly replay: string
 }
 
-function partsOf({ result, recording, faults, replay }: Shown, options: string): PageParts {
+function partsOf({ result, recording, faults, replay }: ViewerSeed, options: string): PageParts {
   const { seed, hash, virtualMs } = result
   return {
     title: `Seed ${seed}, ${options}`,
@@ -141,7 +141,7 @@ function partsOf({ result, recording, faults, replay }: Shown, options: string):
   }
 }
 
-interface Figures {
+interface SummaryStats {
   readonly first: number
   readonly seeds: number
   readonly title: string
@@ -163,7 +163,7 @@ function summary({
   wallMs,
   events,
   totals,
-}: Figures): string {
+}: SummaryStats): string {
   const hours = (virtualMs / 3_600_000).toFixed(1)
   const counts = Object.entries(totals)
     .sort(([a], [b]) => (a < b ? -1 : 1))

@@ -4,18 +4,18 @@
  */
 
 import type { Options } from './command-line.ts'
-import { meshBug } from './mesh/old-bugs.ts'
-import { drawnOf, planMesh } from './mesh/planner.ts'
+import { findMeshMutant } from './mesh/old-bugs.ts'
+import { describePlan, planMesh } from './mesh/planner.ts'
 import { runPlan } from './mesh/run.ts'
 import { planOf, type Scenario, scenarioOf, writeScenario } from './mesh/scenario.ts'
-import { judgeOf, type ShrinkPorts, shrink, sizeOf } from './mesh/shrink.ts'
+import { checkerNameOf, describeSize, type ShrinkPorts, shrink } from './mesh/shrink.ts'
 
 /** Resolves with the exit code. */
 export async function saveScenario(options: Options, file: string): Promise<number> {
   const { mutant } = options
   const scenario = { ...scenarioToRun(options), ...(mutant === undefined ? {} : { mutant }) }
   writeScenario(file, scenario)
-  console.log(`seed ${scenario.seed}: ${sizeOf(scenario)}`)
+  console.log(`seed ${scenario.seed}: ${describeSize(scenario)}`)
   console.log(`run it: npm run sim -- --scenario ${file}${mutant === undefined ? '' : ` --mutant ${mutant}`}`)
   return 0
 }
@@ -24,25 +24,27 @@ export async function saveScenario(options: Options, file: string): Promise<numb
 export async function shrinkTo(options: Options, file: string): Promise<number> {
   const scenario = scenarioToRun(options)
   const { mutant: name, tries: triesMax } = options
-  const mutant = meshBug(name)
+  const mutant = findMeshMutant(name)
   const ports: ShrinkPorts = {
     run: (each, keepsCalls) =>
       runPlan(planOf(each), { seed: each.seed, minutes: each.minutes, mutant, keepsCalls }),
-    tell: line => console.log(line),
+    log: line => console.log(line),
   }
-  console.log(`seed ${scenario.seed}: ${sizeOf(scenario)}${name === undefined ? '' : `, mutant ${name}`}`)
+  console.log(
+    `seed ${scenario.seed}: ${describeSize(scenario)}${name === undefined ? '' : `, mutant ${name}`}`,
+  )
   const [fault] = (await ports.run(scenario, false)).faults
   if (fault === undefined) {
     console.log('it passes: there is nothing to shrink')
     return 1
   }
   console.log(`it fails: ${fault.split('\n')[0]}`)
-  const judge = judgeOf(fault)
+  const judge = checkerNameOf(fault)
   const { scenario: small, tries } = await shrink(scenario, ports, { judge, triesMax })
-  const [said] = (await ports.run(small, false)).faults.filter(each => judgeOf(each) === judge)
+  const [violation] = (await ports.run(small, false)).faults.filter(each => checkerNameOf(each) === judge)
   writeScenario(file, { ...small, judge, mutant: name })
-  console.log(`${sizeOf(small)}, after ${tries} runs: ${file}`)
-  console.log(said)
+  console.log(`${describeSize(small)}, after ${tries} runs: ${file}`)
+  console.log(violation)
   if (mutant !== undefined) {
     const { faults } = await runPlan(planOf(small), { seed: small.seed, minutes: small.minutes })
     console.log(`without ${name} it ${faults.length === 0 ? 'passes' : `fails as well: ${faults[0]}`}`)
@@ -52,7 +54,7 @@ export async function shrinkTo(options: Options, file: string): Promise<number> 
 }
 
 function scenarioToRun({ scenario, seed, mix, minutes, nodes }: Options): Scenario {
-  if (scenario !== undefined) return { ...scenario.said, seed }
+  if (scenario !== undefined) return { ...scenario.content, seed }
   const plan = planMesh({ seed, mix, minutes, nodes })
-  return scenarioOf(plan, { about: `Seed ${seed}: ${drawnOf(plan)}.`, seed, minutes })
+  return scenarioOf(plan, { about: `Seed ${seed}: ${describePlan(plan)}.`, seed, minutes })
 }

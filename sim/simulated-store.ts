@@ -50,7 +50,7 @@ export function diskLatency(call: 'open' | 'read' | 'write' | 'sync', bytes: num
 /** The undo record of a write: the changed keys in order, with their previous values. */
 type Undo = Array<[key: string, before: Uint8Array | undefined]>
 
-interface Pending {
+interface PendingWrite {
   readonly sync: boolean
   readonly bytes: number
   /** Returns the write's atomic batches. It is called only when the write executes. */
@@ -77,7 +77,7 @@ export class SimulatedDisk {
   #full = false
   #failNextSync = false
   /** The batch that failed because the disk was full. It may still appear after a reopen. */
-  #doubtful: Array<readonly StoreOp[]> = []
+  #indeterminateBatch: Array<readonly StoreOp[]> = []
 
   constructor(ports: { readonly clock: Clock; readonly random: Random }, options: SimulatedDiskOptions = {}) {
     this.clock = ports.clock
@@ -120,16 +120,16 @@ export class SimulatedDisk {
 
   /** Crashes the process that has the disk open. Another store can open the disk immediately. */
   crash(options: CrashOptions = {}): void {
-    const underWay = this.#holder?.die() ?? []
+    const inFlight = this.#holder?.die() ?? []
     this.#holder = undefined
     // A random prefix of the writes in flight reached the page cache.
-    const parts = underWay.flatMap(pending => pending.parts())
+    const parts = inFlight.flatMap(pending => pending.parts())
     for (const part of parts.slice(0, this.#below(parts.length + 1))) this.#apply(part)
     const powerCut = options.powerCut ?? true
     if (powerCut) {
       const survivors = this.#below(this.#unsynced.length + 1)
       // The batch that failed on a full disk is newer than these writes, so it cannot survive without them.
-      if (survivors < this.#unsynced.length) this.#doubtful = []
+      if (survivors < this.#unsynced.length) this.#indeterminateBatch = []
       while (this.#unsynced.length > survivors) this.#undoNewest()
     }
     if (options.tear !== undefined && options.tear !== false) this.#tear(options.tear)
@@ -151,13 +151,13 @@ export class SimulatedDisk {
   /** Executes a write. Returns the error if it fails. */
   carryOut(parts: Array<readonly StoreOp[]>, sync: boolean): CarillonError | undefined {
     if (this.#full) {
-      this.#doubtful = parts.map(part => part.map(copied))
-      return failed('STORE_FULL', 'no space left on the simulated disk')
+      this.#indeterminateBatch = parts.map(part => part.map(copyOp))
+      return storeError('STORE_FULL', 'no space left on the simulated disk')
     }
     if (sync && this.#failNextSync) {
       this.#failNextSync = false
       if (this.random.float() < 0.5) for (const part of parts) this.#apply(part)
-      return failed('STORE_FAILED', 'the simulated disk failed to sync')
+      return storeError('STORE_FAILED', 'the simulated disk failed to sync')
     }
     for (const part of parts) this.#apply(part)
     this.writeCount++
@@ -170,8 +170,8 @@ export class SimulatedDisk {
 
   /** Called on open. Applies the batch that failed on a full disk half of the time. */
   recover(): void {
-    if (this.random.float() < 0.5) for (const part of this.#doubtful) this.#apply(part)
-    this.#doubtful = []
+    if (this.random.float() < 0.5) for (const part of this.#indeterminateBatch) this.#apply(part)
+    this.#indeterminateBatch = []
   }
 
   read(key: Uint8Array): Uint8Array | undefined {
@@ -219,9 +219,9 @@ export class SimulatedStore implements Store {
   readonly durable = true
   readonly #disk: SimulatedDisk
   #state: 'closed' | 'open' | 'dead' = 'closed'
-  #queue: Pending[] = []
+  #queue: PendingWrite[] = []
   #failure: CarillonError | undefined
-  #idle: Array<() => void> = []
+  #idleWaiters: Array<() => void> = []
   /** Snapshots held by open cursors. */
   readonly #snapshots = new Set<OrderedMapSnapshot<Uint8Array>>()
 
@@ -233,10 +233,10 @@ export class SimulatedStore implements Store {
     if (this.#state === 'dead') return never()
     invariant(this.#state === 'closed', 'a simulated store is opened once')
     this.#disk.attach(this)
-    await this.#after('open', 0)
+    await this.#simulateLatency('open', 0)
     if (this.#disk.isFull) {
       this.#disk.detach(this)
-      throw failed('STORE_FULL', 'no space left on the simulated disk')
+      throw storeError('STORE_FULL', 'no space left on the simulated disk')
     }
     this.#disk.recover()
     this.#state = 'open'
@@ -259,13 +259,13 @@ export class SimulatedStore implements Store {
 
   async get(key: Uint8Array): Promise<Uint8Array | undefined> {
     this.#assertUsable()
-    await this.#after('read', 0)
+    await this.#simulateLatency('read', 0)
     return this.#disk.read(key)
   }
 
   async getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
     this.#assertUsable()
-    await this.#after('read', 0)
+    await this.#simulateLatency('read', 0)
     return keys.map(key => this.#disk.read(key))
   }
 
@@ -282,7 +282,7 @@ export class SimulatedStore implements Store {
     return {
       next: async max => {
         if (this.#state === 'dead') return never()
-        if (!this.#snapshots.has(snapshot)) throw failed('CLOSED', 'the cursor is closed')
+        if (!this.#snapshots.has(snapshot)) throw storeError('CLOSED', 'the cursor is closed')
         const source = isLive ? this.#disk.snapshot() : snapshot
         const entries = reverse ? source.descending(gte, lt, max) : source.ascending(gte, lt, max)
         if (isLive) source.close()
@@ -290,7 +290,7 @@ export class SimulatedStore implements Store {
         if (last !== undefined && reverse) lt = last
         else if (last !== undefined) gte = `${last}\0`
         const bytes = entries.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
-        await this.#after('read', bytes)
+        await this.#simulateLatency('read', bytes)
         return entries.map(([key, value]) => [
           fromLatin1(key),
           values ? new Uint8Array(value) : new Uint8Array(0),
@@ -308,8 +308,8 @@ export class SimulatedStore implements Store {
     this.#assertUsable()
     if (this.#failure !== undefined && this.#failure.code !== 'STORE_FULL') throw this.#failure
     await this.#untilIdle()
-    await this.#after('open', 0)
-    if (this.#disk.isFull) throw failed('STORE_FULL', 'still no space left on the simulated disk')
+    await this.#simulateLatency('open', 0)
+    if (this.#disk.isFull) throw storeError('STORE_FULL', 'still no space left on the simulated disk')
     this.#closeSnapshots()
     this.#disk.recover()
     this.#failure = undefined
@@ -317,7 +317,7 @@ export class SimulatedStore implements Store {
 
   async space(): Promise<{ freeBytes: number; totalBytes: number }> {
     this.#assertUsable()
-    await this.#after('read', 0)
+    await this.#simulateLatency('read', 0)
     const { isFull, freeBytes, totalBytes } = this.#disk
     return { freeBytes: isFull ? 0 : freeBytes, totalBytes }
   }
@@ -331,13 +331,13 @@ export class SimulatedStore implements Store {
   }
 
   /** Called by the disk when the process crashes. Returns the writes that were in flight. */
-  die(): Pending[] {
+  die(): PendingWrite[] {
     this.#state = 'dead'
-    const underWay = this.#failure === undefined ? this.#queue : []
+    const inFlight = this.#failure === undefined ? this.#queue : []
     this.#queue = []
-    this.#idle = []
+    this.#idleWaiters = []
     this.#closeSnapshots()
-    return underWay
+    return inFlight
   }
 
   #closeSnapshots(): void {
@@ -363,7 +363,7 @@ export class SimulatedStore implements Store {
   #startNext(): void {
     const head = this.#queue[0]
     if (head === undefined) {
-      for (const resolve of this.#idle.splice(0)) resolve()
+      for (const resolve of this.#idleWaiters.splice(0)) resolve()
       return
     }
     this.#disk.clock.setTimer(this.#disk.latencyMs(head.sync ? 'sync' : 'write', head.bytes), () => {
@@ -378,11 +378,11 @@ export class SimulatedStore implements Store {
 
   #untilIdle(): Promise<void> {
     if (this.#queue.length === 0) return Promise.resolve()
-    return new Promise(resolve => this.#idle.push(resolve))
+    return new Promise(resolve => this.#idleWaiters.push(resolve))
   }
 
   /** Resolves after the operation's latency, or never if the process dies first. */
-  #after(call: 'open' | 'read', bytes: number): Promise<void> {
+  #simulateLatency(call: 'open' | 'read', bytes: number): Promise<void> {
     if (this.#state === 'dead') return never()
     return new Promise(resolve => {
       this.#disk.clock.setTimer(this.#disk.latencyMs(call, bytes), () => {
@@ -393,7 +393,7 @@ export class SimulatedStore implements Store {
 }
 
 /** Copies an operation, because the caller may reuse its buffers after the write fails. */
-function copied(op: StoreOp): StoreOp {
+function copyOp(op: StoreOp): StoreOp {
   const key = new Uint8Array(op.key)
   return op.type === 'put' ? { type: 'put', key, value: new Uint8Array(op.value) } : { type: 'del', key }
 }
@@ -402,6 +402,6 @@ function never(): Promise<never> {
   return new Promise(() => {})
 }
 
-function failed(code: ErrorCode, message: string): CarillonError {
+function storeError(code: ErrorCode, message: string): CarillonError {
   return new CarillonError(code, message)
 }

@@ -19,7 +19,7 @@ interface Line extends TraceNote {
 }
 
 /** Lines are formatted on demand, because most are never read. */
-function shown({ at, wall, text }: Line): string {
+function formatLine({ at, wall, text }: Line): string {
   return `${at.toFixed(3).padStart(12)} ${new Date(wall).toISOString()} ${text}`
 }
 
@@ -77,12 +77,12 @@ export class Trace {
     const line = { at: this.#clock.monotonic(), wall: this.#clock.now(), text }
     if (this.#keepsNotes) this.notes.push({ at: line.at, text })
     if (this.#latest.push(line) > LINES_MAX * 2) this.#latest = this.#latest.slice(-LINES_MAX)
-    if (this.#file !== undefined) writeSync(this.#file, `${shown(line)}\n`)
-    if (this.verbose) process.stdout.write(`${shown(line)}\n`)
+    if (this.#file !== undefined) writeSync(this.#file, `${formatLine(line)}\n`)
+    if (this.verbose) process.stdout.write(`${formatLine(line)}\n`)
   }
 
   get latest(): readonly string[] {
-    return this.#latest.slice(-LINES_MAX).map(shown)
+    return this.#latest.slice(-LINES_MAX).map(formatLine)
   }
 
   get hash(): string {

@@ -24,7 +24,7 @@ interface VirtualClockOptions {
 }
 
 /** The `loopEvery` value for simulations without real I/O. */
-export const LOOP_EVERY = 64
+export const EVENTS_PER_YIELD = 64
 const delayMsMax = 2 ** 31 - 1
 /** Captured at load time, because a test framework may install fake timers later. */
 const { nextTick } = process
@@ -42,7 +42,7 @@ export class VirtualClock implements Clock {
   #monotonicMs: number
   #wallOffsetMs: number
   #sequence = 0
-  #live = 0
+  #pendingCount = 0
   #driven = false
   readonly #loopEvery: number
 
@@ -73,7 +73,7 @@ export class VirtualClock implements Clock {
       cancel: () => {
         if (event.callback === undefined) return
         event.callback = undefined
-        this.#live--
+        this.#pendingCount--
       },
     }
   }
@@ -94,7 +94,7 @@ export class VirtualClock implements Clock {
 
   /** The number of waiting timers and deferred callbacks. */
   get pending(): number {
-    return this.#live
+    return this.#pendingCount
   }
 
   /** Monotonic time of the next event, or undefined if there is none. */
@@ -149,18 +149,18 @@ export class VirtualClock implements Clock {
     this.#driven = true
     try {
       let stepped = 0
-      await turn()
+      await yieldToEventLoop()
       while (more(stepped)) {
         const event = this.#peek()
         if (event === undefined) break
         this.#heap.pop()
-        this.#live--
+        this.#pendingCount--
         this.#monotonicMs = Math.max(this.#monotonicMs, event.at)
         const callback = event.callback
         event.callback = undefined
         callback?.()
         stepped++
-        await (stepped % this.#loopEvery === 0 ? turn() : tick())
+        await (stepped % this.#loopEvery === 0 ? yieldToEventLoop() : tick())
       }
       return stepped > 0
     } finally {
@@ -171,7 +171,7 @@ export class VirtualClock implements Clock {
   #schedule(at: number, callback: () => void): Event {
     const event: Event = { at, sequence: this.#sequence++, callback }
     this.#heap.push(event)
-    this.#live++
+    this.#pendingCount++
     return event
   }
 
@@ -190,7 +190,7 @@ function tick(): Promise<void> {
   return new Promise(resolve => nextTick(resolve))
 }
 
-function turn(): Promise<void> {
+function yieldToEventLoop(): Promise<void> {
   return new Promise(resolve => immediate(resolve))
 }
 

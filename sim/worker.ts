@@ -4,7 +4,7 @@
  */
 
 import { ByteWriter } from '../src/lib/bytes.ts'
-import { callerOf } from '../src/model/task/derived-ids.ts'
+import { callerIdOfRun } from '../src/model/task/derived-ids.ts'
 import { runIdOf } from '../src/model/task/ids.ts'
 import { DEFAULT_POLICY } from '../src/model/task/policy.ts'
 import { MESSAGE } from '../src/model/wire/frame.ts'
@@ -17,8 +17,8 @@ import {
 import { type Random, streamOf } from '../src/ports/random.ts'
 import type { WorkerChannel } from '../src/ports/worker-channel.ts'
 import { definitionBytes, type FrameEvents, readFrame, writeHello } from './frames.ts'
-import type { Attempt, Conduct, Op, Spec, Story } from './history.ts'
-import { QUICK } from './history.ts'
+import type { Attempt, HandlerBehavior, Op, Spec, TaskLog } from './history.ts'
+import { DEFAULT_BEHAVIOR } from './history.ts'
 import type { SimulatedProcess } from './process.ts'
 import type { Trace } from './trace.ts'
 
@@ -28,7 +28,7 @@ interface WorkerHistory {
   readonly healedAt: number
   /** The current incarnation of the engine. */
   readonly boot: { readonly number: number } | undefined
-  story(id: string): Story
+  taskLog(id: string): TaskLog
   count(what: string): void
   fault(text: string): void
 }
@@ -58,7 +58,7 @@ interface ChannelOwner extends Omit<FrameEvents, 'run' | 'abort' | 'unknown'> {
   closed(): void
 }
 
-interface Started {
+interface RunningAttempt {
   readonly run: RunMessage
   readonly attempt: Attempt
   finish: (() => void) | undefined
@@ -77,7 +77,7 @@ export class SimulatedWorker {
   #connections = 0
   #isFlushing = false
   readonly #queued: RunMessage[] = []
-  readonly #running = new Map<number, Started>()
+  readonly #running = new Map<number, RunningAttempt>()
 
   constructor(ports: WorkerPorts, options: WorkerOptions, process: () => SimulatedProcess) {
     this.#clock = ports.clock
@@ -94,7 +94,7 @@ export class SimulatedWorker {
     this.channel = channel
     const frames: FrameEvents = {
       ...owner,
-      run: message => this.#run(message),
+      run: message => this.#onRun(message),
       abort: (handle, reason) => this.#abort(handle, reason),
       unknown: type => this.#history.fault(`worker ${number} got an unknown message ${type}`),
     }
@@ -109,7 +109,7 @@ export class SimulatedWorker {
       running: [],
       events,
     })
-    this.#stir()
+    this.#scheduleFlush()
   }
 
   /** Immediately sends all buffered messages, followed by `bytes`. */
@@ -122,7 +122,7 @@ export class SimulatedWorker {
   }
 
   /** Flushes in a microtask, so that the messages of one event share a frame, as in the library. */
-  #stir(): void {
+  #scheduleFlush(): void {
     if (this.#isFlushing) return
     this.#isFlushing = true
     queueMicrotask(() => {
@@ -156,8 +156,8 @@ export class SimulatedWorker {
   }
 
   /** Validates and queues an attempt that the engine has dispatched. */
-  #run(message: RunMessage): void {
-    const run = copied(message)
+  #onRun(message: RunMessage): void {
+    const run = copyRunMessage(message)
     const name = this.#options.handlers[run.handler]?.name
     if (name === undefined)
       return this.#history.fault(`a run of handler ${run.handler}, which was not announced`)
@@ -199,12 +199,12 @@ export class SimulatedWorker {
 
   #start(run: RunMessage): void {
     const { name } = this.#options.handlers[run.handler] as { name: string }
-    const story = this.#history.story(run.taskId)
+    const taskLog = this.#history.taskLog(run.taskId)
     const runId = runIdOf(run.taskId, run.life, run.firstLife, run.scheduledAt)
     const payload = Buffer.from(run.source.subarray(run.payloadStart, run.payloadEnd)).toString()
-    const { version, fault, spec } = this.#recognize(story, payload, name)
+    const { version, fault, spec } = this.#matchPayload(taskLog, payload, name)
     const attempt: Attempt = {
-      story,
+      story: taskLog,
       runId,
       life: run.life,
       instant: run.scheduledAt,
@@ -224,34 +224,34 @@ export class SimulatedWorker {
       abortedAt: undefined,
       abortReason: undefined,
     }
-    story.attempts.push(attempt)
+    taskLog.attempts.push(attempt)
     this.#history.count('attempts')
     this.#trace.note(
       `start ${runId} attempt ${run.attempt} handle ${run.handle} on client ${this.#options.number}`,
     )
-    const started: Started = { run, attempt, finish: undefined }
+    const started: RunningAttempt = { run, attempt, finish: undefined }
     this.#running.set(run.handle, started)
     if (run.wantsStarted) {
       this.#out.u8(MESSAGE.started)
       this.#out.varuint(run.handle)
       this.#out.f64(this.#clock.now())
-      this.#stir()
+      this.#scheduleFlush()
     }
-    this.#perform(started, spec)
+    this.#simulateHandler(started, spec)
   }
 
   /** Finds the schedule call that sent this payload. Returns a fault if none matches. */
-  #recognize(
-    story: Story,
+  #matchPayload(
+    taskLog: TaskLog,
     payload: string,
     name: string,
   ): { version: Op | undefined; fault: string | undefined; spec: Spec | undefined } {
-    const { parent } = story
+    const { parent } = taskLog
     if (parent !== undefined) {
       const fault = (parent.spec.payload ?? '') === payload ? undefined : `payload ${payload.slice(0, 200)}`
       return { version: undefined, fault, spec: parent.spec }
     }
-    const specs = story.ops.filter(op => op.spec !== undefined)
+    const specs = taskLog.ops.filter(op => op.spec !== undefined)
     const version = specs.findLast(op => (op.spec?.payload ?? '') === payload && op.spec?.name === name)
     if (version !== undefined) return { version, fault: undefined, spec: version.spec }
     return {
@@ -262,34 +262,34 @@ export class SimulatedWorker {
   }
 
   /** Simulates the handler by choosing a duration and an outcome. */
-  #perform(started: Started, spec: Spec | undefined): void {
+  #simulateHandler(started: RunningAttempt, spec: Spec | undefined): void {
     const { attempt } = started
-    const conduct = spec?.conduct ?? CALM
+    const conduct = spec?.conduct ?? FAST_BEHAVIOR
     const healed = this.#history.healedAt <= this.#clock.monotonic()
     const ordinal = attempt.story.attempts.filter(each => each.runId === attempt.runId).length
     const random = streamOf(this.#random, attempt.story.id)
-    const dice = random.float()
-    const hangs = !healed && dice < conduct.hangShare && spec !== undefined && spec.policy.timeoutMs > 0
+    const roll = random.float()
+    const hangs = !healed && roll < conduct.hangShare && spec !== undefined && spec.policy.timeoutMs > 0
     const fails = !healed && (ordinal <= conduct.failFirst || random.float() < conduct.failShare)
     const fatal = fails && random.float() < conduct.fatalShare
     const [min, max] = conduct.durationMs
     const duration = min + (max - min) * random.float()
     const kind: OutcomeKind = fatal ? 'fatal' : fails ? 'failed' : 'completed'
     // If the attempt is aborted, the handler either fails early or ignores the signal.
-    const manner = random.float()
+    const abortRoll = random.float()
     const timer = hangs
       ? undefined
       : this.#process().clock.setTimer(duration, () => this.#finish(started, kind, spec))
     started.finish = () => {
-      if (hangs || manner < 0.6) {
+      if (hangs || abortRoll < 0.6) {
         timer?.cancel()
-        this.#process().clock.setTimer(1 + manner * 5, () => this.#finish(started, 'failed', spec))
+        this.#process().clock.setTimer(1 + abortRoll * 5, () => this.#finish(started, 'failed', spec))
       }
       started.finish = undefined
     }
   }
 
-  #finish(started: Started, kind: OutcomeKind, spec: Spec | undefined): void {
+  #finish(started: RunningAttempt, kind: OutcomeKind, spec: Spec | undefined): void {
     const { run, attempt } = started
     if (this.#running.get(run.handle) !== started) return this.#end(attempt, 'orphaned')
     this.#running.delete(run.handle)
@@ -309,7 +309,7 @@ export class SimulatedWorker {
     this.#out.u8(MESSAGE.outcomes)
     this.#out.varuint(1)
     writeOutcome(this.#out, run.handle, kind, attempt.startedWall, now, body, followUps)
-    this.#stir()
+    this.#scheduleFlush()
     this.#startQueued()
   }
 
@@ -326,22 +326,22 @@ export class SimulatedWorker {
     const definitions: Uint8Array[] = []
     for (let k = 0; spec !== undefined && k < spec.conduct.followUps; k++) {
       const id = `${attempt.runId}/${k}`
-      const story = this.#history.story(id)
+      const taskLog = this.#history.taskLog(id)
       const at = attempt.startedWall + 50 * k
-      const child: Spec = story.parent?.spec ?? {
+      const child: Spec = taskLog.parent?.spec ?? {
         name: 'quick',
         schedule: { kind: 'at', at },
         policy: DEFAULT_POLICY,
         payload: JSON.stringify({ task: id, followUp: k }),
-        conduct: CALM,
+        conduct: FAST_BEHAVIOR,
         keyTtlMs: 0,
         ifAbsent: true,
         isGenerated: false,
         madeAtWall: attempt.startedWall,
       }
-      story.parent ??= { runId: attempt.runId, spec: child, attempts: [] }
-      story.parent.attempts.push(attempt)
-      definitions.push(definitionBytes(id, child, callerOf(attempt.runId), k + 1))
+      taskLog.parent ??= { runId: attempt.runId, spec: child, attempts: [] }
+      taskLog.parent.attempts.push(attempt)
+      definitions.push(definitionBytes(id, child, callerIdOfRun(attempt.runId), k + 1))
     }
     return definitions
   }
@@ -355,7 +355,7 @@ export class SimulatedWorker {
       this.#out.u8(MESSAGE.outcomes)
       this.#out.varuint(1)
       writeOutcome(this.#out, handle, 'unstarted', 0, 0, undefined, [])
-      this.#stir()
+      this.#scheduleFlush()
       return
     }
     const started = this.#running.get(handle)
@@ -369,10 +369,10 @@ export class SimulatedWorker {
   }
 }
 
-const CALM: Conduct = { ...QUICK, durationMs: [1, 10] }
+const FAST_BEHAVIOR: HandlerBehavior = { ...DEFAULT_BEHAVIOR, durationMs: [1, 10] }
 
 /** Copies the payload, which is otherwise a view into the frame's buffer. */
-function copied(run: RunMessage): RunMessage {
+function copyRunMessage(run: RunMessage): RunMessage {
   const source = run.source.slice(run.payloadStart, run.payloadEnd)
   return { ...run, source, payloadStart: 0, payloadEnd: source.length }
 }

@@ -17,16 +17,16 @@ import type { Random } from '../src/ports/random.ts'
 import { Arrivals } from './arrivals.ts'
 import type { SimulatedClient } from './client.ts'
 import {
-  type Conduct,
+  DEFAULT_BEHAVIOR,
+  type HandlerBehavior,
   type History,
   isCancelled,
   isPaused,
   lastSpecOf,
   type Op,
-  QUICK,
   recurs,
   type Spec,
-  type Story,
+  type TaskLog,
 } from './history.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
@@ -68,8 +68,8 @@ export class Workload {
   #serial = 0
   readonly #arrivals: Arrivals
   /** Tasks with explicit IDs. The workload changes only these. */
-  readonly #named: Story[] = []
-  readonly #oneShots: Story[] = []
+  readonly #named: TaskLog[] = []
+  readonly #oneShots: TaskLog[] = []
 
   constructor(
     ports: { readonly clock: VirtualClock; readonly random: Random; readonly history: History },
@@ -81,7 +81,7 @@ export class Workload {
     this.#history = ports.history
     this.#clients = clients
     this.#options = options
-    this.#arrivals = new Arrivals({ ...ports, gapMs: options.gapMs, act: () => this.#act() })
+    this.#arrivals = new Arrivals({ ...ports, gapMs: options.gapMs, act: () => this.#makeRandomCall() })
   }
 
   start(): void {
@@ -92,33 +92,38 @@ export class Workload {
     this.#arrivals.stop()
   }
 
-  #act(): void {
+  #makeRandomCall(): void {
     const client = this.#pick(this.#clients)
-    const dice = this.#random.float()
-    if (dice < 0.42) this.#oneShot(client)
-    else if (dice < 0.45) this.#bulk(client)
-    else if (dice < 0.5) this.#keyed(client)
-    else if (dice < 0.62) this.#recurring(client)
-    else if (dice < 0.7) this.#namedOneShot(client)
-    else if (dice < 0.92) this.#change(client)
-    else if (dice < 0.97) this.#wait(client)
-    else if (dice < 0.985) this.#deploy(client)
-    else this.#look(client)
+    const roll = this.#random.float()
+    if (roll < 0.42) this.#scheduleOneOff(client)
+    else if (roll < 0.45) this.#scheduleBatch(client)
+    else if (roll < 0.5) this.#scheduleKeyed(client)
+    else if (roll < 0.62) this.#scheduleRecurring(client)
+    else if (roll < 0.7) this.#namedOneShot(client)
+    else if (roll < 0.92) this.#change(client)
+    else if (roll < 0.97) this.#awaitResult(client)
+    else if (roll < 0.985) this.#deploy(client)
+    else this.#randomQuery(client)
   }
 
   // --- kinds of tasks
 
-  #oneShot(client: SimulatedClient): void {
-    const story = this.#history.story(this.#mint())
-    this.#oneShots.push(story)
-    client.schedule([{ story, spec: this.#spec(story.id, { at: this.#instant() }, { isGenerated: true }) }])
+  #scheduleOneOff(client: SimulatedClient): void {
+    const taskLog = this.#history.taskLog(this.#generateId())
+    this.#oneShots.push(taskLog)
+    client.schedule([
+      { story: taskLog, spec: this.#spec(taskLog.id, { at: this.#randomDueTime() }, { isGenerated: true }) },
+    ])
   }
 
-  #bulk(client: SimulatedClient): void {
+  #scheduleBatch(client: SimulatedClient): void {
     const count = 5 + this.#below(60)
     const items = Array.from({ length: count }, () => {
-      const story = this.#history.story(this.#mint())
-      return { story, spec: this.#spec(story.id, { at: this.#instant() }, { isGenerated: true }) }
+      const taskLog = this.#history.taskLog(this.#generateId())
+      return {
+        story: taskLog,
+        spec: this.#spec(taskLog.id, { at: this.#randomDueTime() }, { isGenerated: true }),
+      }
     })
     client.schedule(items)
   }
@@ -127,78 +132,87 @@ export class Workload {
    * Schedules a task with a deduplication key, which determines its ID. The key space is small, so that callers
    * collide.
    */
-  #keyed(client: SimulatedClient): void {
-    const story = this.#history.story(`key-${this.#below(12)}`, true)
+  #scheduleKeyed(client: SimulatedClient): void {
+    const taskLog = this.#history.taskLog(`key-${this.#below(12)}`, true)
     const keyTtlMs = 20_000
     const at = this.#random.float() < 0.6 ? this.#clock.now() : this.#clock.now() + this.#below(20_000)
     client.schedule([
-      { story, spec: this.#spec(story.id, { at }, { keyTtlMs, ifAbsent: true, guarantee: 'at-least-once' }) },
+      {
+        story: taskLog,
+        spec: this.#spec(taskLog.id, { at }, { keyTtlMs, ifAbsent: true, guarantee: 'at-least-once' }),
+      },
     ])
   }
 
-  #recurring(client: SimulatedClient): void {
-    const living = this.#named.filter(story => recurs(story) && !isCancelled(story))
-    if (living.length >= this.#options.recurringMax) return this.#change(client)
-    const story = this.#newStory()
-    client.schedule([{ story, spec: this.#spec(story.id, this.#recurringSchedule()) }])
+  #scheduleRecurring(client: SimulatedClient): void {
+    const active = this.#named.filter(taskLog => recurs(taskLog) && !isCancelled(taskLog))
+    if (active.length >= this.#options.recurringMax) return this.#change(client)
+    const taskLog = this.#newNamedTask()
+    client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, this.#recurringSchedule()) }])
   }
 
   #namedOneShot(client: SimulatedClient): void {
-    const story = this.#newStory()
-    client.schedule([{ story, spec: this.#spec(story.id, { at: this.#instant() }) }])
+    const taskLog = this.#newNamedTask()
+    client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, { at: this.#randomDueTime() }) }])
   }
 
   /** Changes an existing task. Except for loose IDs, it does nothing while an earlier call has no known outcome. */
   #change(client: SimulatedClient): void {
-    const story = this.#pick(this.#named)
-    if (story === undefined) return this.#oneShot(client)
-    const last = story.ops.at(-1) as Op
-    if (!story.loose && (last.ackAt === undefined || last.unknown)) return
-    const dice = this.#random.float()
-    const paused = isPaused(story)
-    if (paused && dice < 0.5) client.change('resume', story)
-    else if (dice < 0.16) client.change('cancel', story)
-    else if (dice < 0.3) client.change('pause', story)
-    else if (dice < 0.36) client.change('resume', story)
-    else if (dice < 0.52) client.change('trigger', story)
-    else if (dice < 0.6) client.change('retry', story)
-    else this.#again(client, story)
+    const taskLog = this.#pick(this.#named)
+    if (taskLog === undefined) return this.#scheduleOneOff(client)
+    const last = taskLog.ops.at(-1) as Op
+    if (!taskLog.hasConcurrentCalls && (last.ackAt === undefined || last.unknown)) return
+    const roll = this.#random.float()
+    const paused = isPaused(taskLog)
+    if (paused && roll < 0.5) client.change('resume', taskLog)
+    else if (roll < 0.16) client.change('cancel', taskLog)
+    else if (roll < 0.3) client.change('pause', taskLog)
+    else if (roll < 0.36) client.change('resume', taskLog)
+    else if (roll < 0.52) client.change('trigger', taskLog)
+    else if (roll < 0.6) client.change('retry', taskLog)
+    else this.#reschedule(client, taskLog)
   }
 
   /** Schedules an ID again. This replaces the task, starts a new generation or has no effect. */
-  #again(client: SimulatedClient, story: Story): void {
-    const before = lastSpecOf(story) as Spec
+  #reschedule(client: SimulatedClient, taskLog: TaskLog): void {
+    const before = lastSpecOf(taskLog) as Spec
     const { guarantee } = before.policy
     if (this.#random.float() < 0.15) {
       const spec = { ...before, madeAtWall: this.#clock.now() }
-      client.schedule([{ story, spec }])
+      client.schedule([{ story: taskLog, spec }])
       return
     }
     const recurring = before.schedule.kind !== 'at'
     const schedule =
-      recurring !== this.#random.float() < 0.1 ? this.#recurringSchedule() : { at: this.#instant() }
-    client.schedule([{ story, spec: this.#spec(story.id, schedule, { guarantee }) }])
+      recurring !== this.#random.float() < 0.1 ? this.#recurringSchedule() : { at: this.#randomDueTime() }
+    client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, schedule, { guarantee }) }])
   }
 
   /** Simulates a deploy, which schedules all recurring tasks again with a new payload. */
   #deploy(client: SimulatedClient): void {
-    const living = this.#named.filter(story => {
-      const last = story.ops.at(-1) as Op
-      return !story.loose && recurs(story) && !isCancelled(story) && last.ackAt !== undefined && !last.unknown
+    const active = this.#named.filter(taskLog => {
+      const last = taskLog.ops.at(-1) as Op
+      return (
+        !taskLog.hasConcurrentCalls &&
+        recurs(taskLog) &&
+        !isCancelled(taskLog) &&
+        last.ackAt !== undefined &&
+        !last.unknown
+      )
     })
-    if (living.length === 0) return this.#look(client)
-    const items = living.map(story => {
-      const before = lastSpecOf(story) as Spec
+    if (active.length === 0) return this.#randomQuery(client)
+    const items = active.map(taskLog => {
+      const before = lastSpecOf(taskLog) as Spec
       const payload = JSON.stringify({ ...JSON.parse(before.payload ?? '{}'), serial: this.#serial++ })
-      return { story, spec: { ...before, payload, madeAtWall: this.#clock.now() } }
+      return { story: taskLog, spec: { ...before, payload, madeAtWall: this.#clock.now() } }
     })
     client.schedule(items)
   }
 
-  #wait(client: SimulatedClient): void {
-    const story = this.#pick(this.#oneShots.slice(-40))
-    if (story === undefined || story.ops[0]?.ackAt === undefined) return
-    client.query({ method: 'result', id: story.id }).then(
+  #awaitResult(client: SimulatedClient): void {
+    const taskLog = this.#pick(this.#oneShots.slice(-40))
+    if (taskLog === undefined || taskLog.ops[0]?.ackAt === undefined) return
+    client.query({ method: 'result', id: taskLog.id }).then(
       ({ run }) => {
         this.#history.count('results')
         client.ended(run, 'result')
@@ -207,40 +221,40 @@ export class Workload {
     )
   }
 
-  #look(client: SimulatedClient): void {
-    const story = this.#pick(this.#named)
-    if (story === undefined) return
+  #randomQuery(client: SimulatedClient): void {
+    const taskLog = this.#pick(this.#named)
+    if (taskLog === undefined) return
     const noted = (): void => this.#history.count('looks')
     const failed = (): void => this.#history.count('looks in vain')
-    const dice = this.#random.float()
-    if (dice < 0.3) client.query({ method: 'task', id: story.id }).then(noted, failed)
-    else if (dice < 0.6) client.query({ method: 'runs', id: story.id, limit: 20 }).then(noted, failed)
-    else if (dice < 0.8) {
+    const roll = this.#random.float()
+    if (roll < 0.3) client.query({ method: 'task', id: taskLog.id }).then(noted, failed)
+    else if (roll < 0.6) client.query({ method: 'runs', id: taskLog.id, limit: 20 }).then(noted, failed)
+    else if (roll < 0.8) {
       client.query({ method: 'tasks', filter: {}, after: undefined, limit: 50 }).then(noted, failed)
     } else client.query({ method: 'status' }).then(noted, failed)
   }
 
   // --- random values
 
-  #newStory(): Story {
+  #newNamedTask(): TaskLog {
     const loose = this.#random.float() < this.#options.looseShare
-    const story = this.#history.story(`${loose ? 'loose' : 'task'}-${this.#serial++}`, loose)
-    this.#named.push(story)
-    return story
+    const taskLog = this.#history.taskLog(`${loose ? 'loose' : 'task'}-${this.#serial++}`, loose)
+    this.#named.push(taskLog)
+    return taskLog
   }
 
-  #mint(): string {
+  #generateId(): string {
     return `m.${Buffer.from(this.#random.bytes(9)).toString('hex')}`
   }
 
   /** Picks a due time: now, soon, beyond the load horizon, after the simulation's end, or in the past. */
-  #instant(): number {
+  #randomDueTime(): number {
     const now = this.#clock.now()
-    const dice = this.#random.float()
-    if (dice < 0.45) return now
-    if (dice < 0.75) return now + this.#below(8000)
-    if (dice < 0.93) return now + this.#below(120_000)
-    if (dice < 0.96) return now + 3_600_000 + this.#below(86_400_000)
+    const roll = this.#random.float()
+    if (roll < 0.45) return now
+    if (roll < 0.75) return now + this.#below(8000)
+    if (roll < 0.93) return now + this.#below(120_000)
+    if (roll < 0.96) return now + 3_600_000 + this.#below(86_400_000)
     return now - this.#below(90_000)
   }
 
@@ -251,9 +265,9 @@ export class Workload {
       ...(this.#random.float() < 0.15 ? { end: now + 5000 + this.#below(120_000) } : {}),
       ...(this.#random.float() < 0.15 ? { start: now + this.#below(20_000) } : {}),
     }
-    const dice = this.#random.float()
-    if (dice < 0.65) {
-      const everyMs = dice < 0.15 ? 300 + this.#below(1500) : 2000 + this.#below(25_000)
+    const roll = this.#random.float()
+    if (roll < 0.65) {
+      const everyMs = roll < 0.15 ? 300 + this.#below(1500) : 2000 + this.#below(25_000)
       const from = this.#random.float() < 0.35 ? 'completion' : 'phase'
       return {
         kind: 'every',
@@ -267,12 +281,12 @@ export class Workload {
   }
 
   #pattern(): string {
-    const dice = this.#random.float()
-    if (dice < 0.45) return `*/${this.#pick([2, 3, 5, 7, 10, 15, 20])} * * * * *`
-    if (dice < 0.75) return `*/${this.#pick([1, 2, 3, 5])} * * * *`
-    if (dice < 0.85) return `${this.#below(60)} * * * * *`
+    const roll = this.#random.float()
+    if (roll < 0.45) return `*/${this.#pick([2, 3, 5, 7, 10, 15, 20])} * * * * *`
+    if (roll < 0.75) return `*/${this.#pick([1, 2, 3, 5])} * * * *`
+    if (roll < 0.85) return `${this.#below(60)} * * * * *`
     const soon = new Date(this.#clock.now() + this.#below(300_000))
-    if (dice < 0.93) return `${soon.getUTCMinutes()} * * * *`
+    if (roll < 0.93) return `${soon.getUTCMinutes()} * * * *`
     return `${soon.getUTCMinutes()} ${this.#below(24)} * * *`
   }
 
@@ -305,11 +319,11 @@ export class Workload {
   }
 
   #policy(wanted?: Guarantee): Policy {
-    const dice = this.#random.float()
-    const strict = dice < this.#options.strictShare
+    const roll = this.#random.float()
+    const strict = roll < this.#options.strictShare
     const guarantee =
       wanted ??
-      (strict ? (dice < this.#options.strictShare / 2 ? 'at-most-once' : 'exactly-once') : 'at-least-once')
+      (strict ? (roll < this.#options.strictShare / 2 ? 'at-most-once' : 'exactly-once') : 'at-least-once')
     if (guarantee === 'at-least-once' && this.#random.float() < 0.3) return DEFAULT_POLICY
     return {
       guarantee,
@@ -335,22 +349,22 @@ export class Workload {
   }
 
   /** Picks a handler and its behaviour. For a hanging handler, it also sets a timeout on `policy`. */
-  #handler(policy: Policy): [string, Conduct] {
-    const dice = this.#random.float()
+  #handler(policy: Policy): [string, HandlerBehavior] {
+    const roll = this.#random.float()
     const followUps = this.#random.float() < 0.06 ? 1 + this.#below(3) : 0
-    if (!this.#options.badHandlers || dice < 0.55) return ['quick', { ...QUICK, followUps }]
-    if (dice < 0.7) return ['slow', { ...QUICK, durationMs: [50, 3000], followUps }]
-    if (dice < 0.75) return ['seldom', { ...QUICK, durationMs: [5, 200] }]
-    if (dice < 0.9) {
+    if (!this.#options.badHandlers || roll < 0.55) return ['quick', { ...DEFAULT_BEHAVIOR, followUps }]
+    if (roll < 0.7) return ['slow', { ...DEFAULT_BEHAVIOR, durationMs: [50, 3000], followUps }]
+    if (roll < 0.75) return ['seldom', { ...DEFAULT_BEHAVIOR, durationMs: [5, 200] }]
+    if (roll < 0.9) {
       const failFirst = this.#below(4)
       return [
         'flaky',
-        { ...QUICK, durationMs: [1, 100], failShare: 0.3, failFirst, fatalShare: 0.1, followUps },
+        { ...DEFAULT_BEHAVIOR, durationMs: [1, 100], failShare: 0.3, failFirst, fatalShare: 0.1, followUps },
       ]
     }
-    if (policy === DEFAULT_POLICY) return ['quick', QUICK]
+    if (policy === DEFAULT_POLICY) return ['quick', DEFAULT_BEHAVIOR]
     ;(policy as { timeoutMs: number }).timeoutMs = 200 + this.#below(5000)
-    return ['hanging', { ...QUICK, durationMs: [1, 8000], hangShare: 0.4 }]
+    return ['hanging', { ...DEFAULT_BEHAVIOR, durationMs: [1, 8000], hangShare: 0.4 }]
   }
 
   #below(bound: number): number {

@@ -11,7 +11,7 @@ import type { TaskView } from '../src/model/task/views.ts'
 import type { Random } from '../src/ports/random.ts'
 import { CHECKERS } from './checkers/index.ts'
 import { SimulatedClient } from './client.ts'
-import { AIMED, FAULTS, Faults } from './faults/index.ts'
+import { FAULTS, FaultInjector, TARGETED_FAULTS } from './faults/index.ts'
 import { History } from './history.ts'
 import { SimulatedNode } from './node.ts'
 import type { StoreHook } from './process.ts'
@@ -22,7 +22,7 @@ import { diskLatency, SimulatedDisk } from './simulated-store.ts'
 import type { Trace } from './trace.ts'
 import { recordNode } from './viewer/node-recording.ts'
 import type { Recording } from './viewer/recording.ts'
-import { LOOP_EVERY, VirtualClock } from './virtual-clock.ts'
+import { EVENTS_PER_YIELD, VirtualClock } from './virtual-clock.ts'
 import { HANDLERS, Workload } from './workload.ts'
 
 export const MIXES: Readonly<Record<string, readonly string[]>> = {
@@ -36,7 +36,7 @@ export const MIXES: Readonly<Record<string, readonly string[]>> = {
   /** Tests journal replay after an interrupted index flush. */
   spill: ['crash-in-spill', 'worker-loss'],
   /** Each seed enables a random subset of the untargeted faults. */
-  all: FAULTS.map(fault => fault.name).filter(name => !AIMED.includes(name)),
+  all: FAULTS.map(fault => fault.name).filter(name => !TARGETED_FAULTS.includes(name)),
 }
 
 interface NodeRunOptions extends RunOptions {
@@ -46,7 +46,7 @@ interface NodeRunOptions extends RunOptions {
 /**
  * Start times of the simulation. Most are just before a daylight saving transition in one of the workload's time zones.
  */
-const STARTS = [
+const START_TIMES = [
   '2025-01-15T12:00:00Z',
   '2025-03-30T00:52:00Z', // Berlin, start of DST
   '2025-10-26T00:52:00Z', // Berlin, end of DST
@@ -58,18 +58,18 @@ const STARTS = [
   '2025-12-31T23:57:00Z',
 ]
 
-const HEAL_MS = 90_000
-const QUIET_MS_MAX = 900_000
+const RECOVERY_PHASE_MS = 90_000
+const DRAIN_TIMEOUT_MS = 900_000
 /** A simulation with fewer attempts per virtual minute is inconclusive. */
 const ATTEMPTS_A_MINUTE_MIN = 10
 
 export function runSeed(options: NodeRunOptions): Promise<SeedResult> {
   const draw = new SeededRandom(hash32(`draw ${options.seed}`))
-  const wallMs = Date.parse(pickOf(draw, STARTS)) + Math.floor(draw.float() * 60_000)
-  const clock = new VirtualClock({ wallMs, monotonicMs: draw.float() * 1e6, loopEvery: LOOP_EVERY })
+  const wallMs = Date.parse(pickOf(draw, START_TIMES)) + Math.floor(draw.float() * 60_000)
+  const clock = new VirtualClock({ wallMs, monotonicMs: draw.float() * 1e6, loopEvery: EVENTS_PER_YIELD })
   const history = new History(clock)
   const make = (trace: Trace, hook: StoreHook | undefined): World =>
-    new NodeWorld(options, draw, { clock, trace, history }, hook)
+    new StandaloneWorld(options, draw, { clock, trace, history }, hook)
   return runWorld(options, history, stream(options, 'mutant'), make)
 }
 
@@ -77,7 +77,7 @@ function stream(options: NodeRunOptions, name: string): Random {
   return new SeededRandom(hash32(`${name} ${options.seed}`))
 }
 
-class NodeWorld implements World {
+class StandaloneWorld implements World {
   readonly #options: NodeRunOptions
   readonly #clock: VirtualClock
   readonly #history: History
@@ -85,7 +85,7 @@ class NodeWorld implements World {
   readonly #node: SimulatedNode
   readonly #clients: readonly SimulatedClient[]
   readonly #workload: Workload
-  readonly #faults: Faults
+  readonly #faults: FaultInjector
   readonly #draw: Random
 
   constructor(
@@ -100,10 +100,10 @@ class NodeWorld implements World {
     this.#clock = clock
     this.#history = history
     this.#trace = trace
-    const diskPace = { factor: 1 }
+    const diskSlowdown = { factor: 1 }
     const disk = new SimulatedDisk(
       { clock, random: stream(options, 'disk') },
-      { latencyMs: (call, bytes, random) => diskLatency(call, bytes, random) * diskPace.factor },
+      { latencyMs: (call, bytes, random) => diskLatency(call, bytes, random) * diskSlowdown.factor },
     )
     const random = stream(options, 'clients')
     const count = 1 + Math.floor(draw.float() * 3)
@@ -132,7 +132,7 @@ class NodeWorld implements World {
       looseShare: 0.1,
       badHandlers: draw.float() < 0.8,
     })
-    this.#faults = new Faults({
+    this.#faults = new FaultInjector({
       clock,
       random: stream(options, 'faults'),
       history,
@@ -140,11 +140,11 @@ class NodeWorld implements World {
       disk,
       node: this.#node,
       clients: this.#clients,
-      diskPace,
+      diskSlowdown,
     })
   }
 
-  judge(fail: (checker: string, text: string) => void): void {
+  runCheckers(fail: (checker: string, text: string) => void): void {
     for (const { name, check } of CHECKERS) check(this.#history, text => fail(name, text))
   }
 
@@ -186,9 +186,9 @@ class NodeWorld implements World {
     await this.#until('the node is up after healing', () => this.#node.isReady, 300_000)
     for (const client of this.#clients) this.#node.connect(client)
     this.#history.healedAt = this.#clock.monotonic()
-    await this.#clock.runUntil(() => this.#node.isLost, HEAL_MS)
+    await this.#clock.runUntil(() => this.#node.isLost, RECOVERY_PHASE_MS)
     const open = (): number => this.#clients.reduce((sum, client) => sum + client.openCount, 0)
-    await this.#until('every request has an answer', () => open() === 0, QUIET_MS_MAX)
+    await this.#until('every request has an answer', () => open() === 0, DRAIN_TIMEOUT_MS)
     await this.#clock.runUntil(() => this.#node.isLost, 10_000)
     if (this.#node.isLost) return
     this.#history.endedAt = this.#clock.monotonic()

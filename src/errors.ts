@@ -242,9 +242,9 @@ export function isCarillonError(error: unknown, code?: ErrorCode): error is Cari
   return error instanceof CarillonError && (code === undefined || error.code === code)
 }
 
-const OF_STORES = ['STORE_FULL', 'STORE_UNREACHABLE'] as const satisfies readonly ErrorCode[]
-const PASSING: ReadonlySet<string> = new Set<ErrorCode>([
-  ...OF_STORES,
+const TRANSIENT_STORE_CODES = ['STORE_FULL', 'STORE_UNREACHABLE'] as const satisfies readonly ErrorCode[]
+const TRANSIENT_CODES: ReadonlySet<string> = new Set<ErrorCode>([
+  ...TRANSIENT_STORE_CODES,
   ...(['NOT_OWNER', 'NOT_DURABLE', 'TOO_MANY', 'UNREACHABLE'] as const),
 ])
 
@@ -252,27 +252,27 @@ const PASSING: ReadonlySet<string> = new Set<ErrorCode>([
  * Error codes from a remote node that are worth retrying. They include shutdown errors, because another node may
  * respond.
  */
-export const PASSING_THERE: ReadonlySet<string> = new Set<string>([
-  ...PASSING,
+export const TRANSIENT_REMOTE_CODES: ReadonlySet<string> = new Set<string>([
+  ...TRANSIENT_CODES,
   ...(['ABORTED', 'CLOSED', 'ENGINE_STOPPED'] as const satisfies readonly ErrorCode[]),
 ])
 
 /** Returns true if repeating the call on the same node may succeed or reveal the first call's outcome. */
-export function mayPass(error: unknown): error is CarillonError {
-  return error instanceof CarillonError && PASSING.has(error.code)
+export function isTransientError(error: unknown): error is CarillonError {
+  return error instanceof CarillonError && TRANSIENT_CODES.has(error.code)
 }
 
 /** Returns true for a storage error that the store can recover from, so that the write can be retried. */
-export function isPassing(error: unknown): error is CarillonError {
-  return OF_STORES.some(code => isCarillonError(error, code))
+export function isTransientStoreError(error: unknown): error is CarillonError {
+  return TRANSIENT_STORE_CODES.some(code => isCarillonError(error, code))
 }
 
 /**
  * Replaces the error's stack with the current async stack. An error decoded from a response would otherwise point only
  * at the decoder.
  */
-export function located<E>(error: E): E {
-  if (error instanceof CarillonError) Error.captureStackTrace(error, located)
+export function withCallerStack<E>(error: E): E {
+  if (error instanceof CarillonError) Error.captureStackTrace(error, withCallerStack)
   return error
 }
 

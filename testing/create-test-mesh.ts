@@ -55,18 +55,18 @@ function settingsOf(options: TestMeshOptions<Handlers>): MeshSettings {
   if (typeof fakeDate !== 'boolean') throw invalid('fakeDate', fakeDate, 'true or false')
   return {
     handlers: options.handlers ?? {},
-    nodes: whole('nodes', nodes, 1, NODES_MAX),
+    nodes: checkInteger('nodes', nodes, 1, NODES_MAX),
     seed: String(seed),
     startAt: instantOf(options.startAt ?? Date.UTC(2026, 0, 1), undefined, 'startAt'),
-    concurrency: whole('concurrency', options.concurrency ?? 100, 1, 100_000),
+    concurrency: checkInteger('concurrency', options.concurrency ?? 100, 1, 100_000),
     profile,
-    replicas: whole('replicas', options.replicas ?? 3, 1, 16),
-    handlerMs: whole('handlerMs', handlerMs, 1, 3_600_000),
+    replicas: checkInteger('replicas', options.replicas ?? 3, 1, 16),
+    handlerMs: checkInteger('handlerMs', handlerMs, 1, 3_600_000),
     fakeDate,
   }
 }
 
-function whole(field: string, value: unknown, min: number, max: number): number {
+function checkInteger(field: string, value: unknown, min: number, max: number): number {
   if (typeof value === 'number' && Number.isSafeInteger(value) && value >= min && value <= max) return value
   throw invalid(field, value, `a whole number from ${min} to ${max}`)
 }

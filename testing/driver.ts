@@ -15,7 +15,7 @@ import type { VirtualClock } from '../sim/virtual-clock.ts'
 import { CarillonError } from '../src/errors.ts'
 import { realNow, realSleep, realTimer, realTurn } from './real-time.ts'
 import type { RunLog } from './run-log.ts'
-import { AHEAD_MS, LOOK_MS, REST_MS, type SimulatedNode } from './simulated-node.ts'
+import { CLOCK_POLL_MS, IDLE_AFTER_MS, LOOKAHEAD_MS, type SimulatedNode } from './simulated-node.ts'
 import { SETTLE_MS, type UserTimers, type WorkTimers } from './timers.ts'
 
 interface DriverOptions {
@@ -32,39 +32,39 @@ interface DriverParts {
 }
 
 /** A skip ends this long before a task is due, so that the engines read their clocks in time. */
-const LEAD_MS = LOOK_MS + 50
+const SKIP_MARGIN_MS = CLOCK_POLL_MS + 50
 /** Shorter idle periods are simulated instead of skipped. */
-const JUMP_MS_MIN = 500
+const SKIP_MS_MIN = 500
 /** The interval between checks of whether all nodes are idle. */
-const ASK_MS = 200
+const IDLE_CHECK_MS = 200
 /** The most virtual time that a call may consume. The engine's own timeouts are much shorter. */
 const CALL_MS_MAX = 120_000
 /** After this much real time without progress, warn that the test may have forgotten to advance the clock. */
 const HINT_MS = 1000
 /** The number of event-loop turns to wait for a handler before falling back to 1 ms sleeps. */
-const TURNS = 100
+const SPIN_TURNS = 100
 /** The most real time that one event-loop turn can count towards `handlerMs`. */
 const STALL_MS = 100
 
 export class Driver {
   readonly #parts: DriverParts
   readonly #options: DriverOptions
-  #stirredAt = 0
+  #lastActivityAt = 0
   /** The monotonic time of the next idle check. */
-  #askAt = 0
+  #nextIdleCheckAt = 0
   /** No skip starts before this monotonic time. */
   #settledAt = 0
   /** The end of the current skip in epoch milliseconds, or undefined if the mesh is not idle. */
   #idleUntil: number | undefined
   /** Skipped time that the engines have not been notified of. */
   #skippedMs = 0
-  #calls = 0
+  #callsInFlight = 0
   /** True while the test advances time, which suspends the background loop. */
   #isAdvancing = false
   /** The number of `advance()` and `until()` calls so far. */
-  #moves = 0
+  #advanceCount = 0
   #background: Promise<void> | undefined
-  #stale = false
+  #hasPendingWork = false
   #failure: { readonly error: unknown } | undefined
   readonly #failed = Promise.withResolvers<never>()
 
@@ -80,20 +80,20 @@ export class Driver {
   }
 
   /** Records activity, which means that the mesh is not idle. */
-  stirred(): void {
-    this.#stirredAt = this.#parts.clock.monotonic()
+  recordActivity(): void {
+    this.#lastActivityAt = this.#parts.clock.monotonic()
     this.#parts.workTimers.noteActivity()
-    this.wake()
+    this.endSkip()
   }
 
   /** A fault began or ended. Recovery includes silent retries, so it is simulated in full. */
-  disturbed(): void {
-    this.stirred()
-    this.#settledAt = this.#stirredAt + SETTLE_MS
+  recordFault(): void {
+    this.recordActivity()
+    this.#settledAt = this.#lastActivityAt + SETTLE_MS
   }
 
   /** Ends the current skip, if there is one. */
-  wake(): void {
+  endSkip(): void {
     const skippedMs = this.#skippedMs
     this.#idleUntil = undefined
     this.#skippedMs = 0
@@ -110,23 +110,23 @@ export class Driver {
 
   /** Tracks a node call, and advances virtual time as needed until it settles. */
   async call<T>(promise: Promise<T>): Promise<T> {
-    this.#calls++
-    this.wake()
-    this.#drive()
+    this.#callsInFlight++
+    this.endSkip()
+    this.#startBackgroundLoop()
     try {
       return await Promise.race([promise, this.#failed.promise])
     } finally {
-      this.#calls--
-      this.stirred()
+      this.#callsInFlight--
+      this.recordActivity()
     }
   }
 
   /** Awaits a result that may be far in the future. Unlike `call`, this does not advance virtual time. */
   async wait<T>(promise: Promise<T>, what: string): Promise<T> {
-    this.#drive()
-    const moved = this.#moves
-    const forget = realTimer(HINT_MS, () => {
-      if (this.#isAdvancing || this.#moves !== moved || this.#parts.log.isRunning) return
+    this.#startBackgroundLoop()
+    const moved = this.#advanceCount
+    const cancelHint = realTimer(HINT_MS, () => {
+      if (this.#isAdvancing || this.#advanceCount !== moved || this.#parts.log.isRunning) return
       process.emitWarning(
         `The test is waiting for ${what}, but virtual time is not advancing. Call await mesh.advance(...) first, or use mesh.until(task.result()).`,
         { code: 'CARILLON_TESTING' },
@@ -135,7 +135,7 @@ export class Driver {
     try {
       return await Promise.race([promise, this.#failed.promise])
     } finally {
-      forget()
+      cancelHint()
     }
   }
 
@@ -150,7 +150,7 @@ export class Driver {
   }
 
   async #advancing<T>(act: () => Promise<T>): Promise<T> {
-    if (this.#parts.log.isInside)
+    if (this.#parts.log.isInsideHandler)
       throw new CarillonError(
         'CONFLICT',
         'A handler cannot advance virtual time. Use await mesh.sleep() inside handlers.',
@@ -161,33 +161,33 @@ export class Driver {
         'Another advance() or until() call is in progress. Await that call first.',
       )
     this.#isAdvancing = true
-    this.#moves++
+    this.#advanceCount++
     try {
       await this.#background
       return await act()
     } finally {
       this.#isAdvancing = false
-      if (this.#calls > 0) this.#drive()
+      if (this.#callsInFlight > 0) this.#startBackgroundLoop()
     }
   }
 
   /** Starts the background loop, which completes pending calls and runs the tasks that are already due. */
-  #drive(): void {
-    this.#stale = true
+  #startBackgroundLoop(): void {
+    this.#hasPendingWork = true
     if (this.#isAdvancing || this.#background !== undefined) return
     this.#background = this.#parts.log
-      .outside(() => this.#carryOut())
+      .runOutsideHandler(() => this.#runBackgroundLoop())
       .catch((error: unknown) => this.fail(error))
       .finally(() => {
         this.#background = undefined
-        if (this.#stale && this.#failure === undefined) this.#drive()
+        if (this.#hasPendingWork && this.#failure === undefined) this.#startBackgroundLoop()
       })
   }
 
-  async #carryOut(): Promise<void> {
-    while (this.#stale && !this.#isAdvancing) {
-      this.#stale = false
-      const isOver = (): boolean => this.#isAdvancing || this.#calls === 0
+  async #runBackgroundLoop(): Promise<void> {
+    while (this.#hasPendingWork && !this.#isAdvancing) {
+      this.#hasPendingWork = false
+      const isOver = (): boolean => this.#isAdvancing || this.#callsInFlight === 0
       if (!isOver()) await this.#run(this.#nowAt + CALL_MS_MAX, isOver)
       await this.#run(this.#nowAt, () => this.#isAdvancing)
     }
@@ -197,37 +197,37 @@ export class Driver {
   async #run(at: number, isDone: () => boolean): Promise<boolean> {
     const { clock, log } = this.#parts
     for (;;) {
-      const isAtOnce = (): boolean => (clock.nextAt ?? Number.POSITIVE_INFINITY) <= clock.monotonic()
-      const isHeld = (): boolean => log.isReady || log.holder !== undefined
+      const hasEventNow = (): boolean => (clock.nextAt ?? Number.POSITIVE_INFINITY) <= clock.monotonic()
+      const isBlocked = (): boolean => log.hasUnreportedOutcomes || log.blockingRun !== undefined
       let checks = 0
       const met = await clock.runUntilAt(() => {
         const isAfterEvent = checks++ > 0
         if (this.#failure !== undefined || isDone()) return true
         // First process all events at the current time, such as frames, responses and dispatched runs.
-        if (isAtOnce()) {
-          if (this.#idleUntil !== undefined) this.stirred()
+        if (hasEventNow()) {
+          if (this.#idleUntil !== undefined) this.recordActivity()
           return false
         }
-        if (isHeld()) return true
+        if (isBlocked()) return true
         if (isAfterEvent) this.#idleUntil ??= this.#endOfIdleTime()
         return this.#idleUntil !== undefined
       }, at - clock.wallOffset)
       if (this.#failure !== undefined) throw this.#failure.error
       if (met && isDone()) return true
-      if (!isHeld() && !(met && this.#skipTowards(at))) return isDone()
-      await this.#untilFree()
+      if (!isBlocked() && !(met && this.#skipTowards(at))) return isDone()
+      await this.#waitForHandlers()
       log.report()
     }
   }
 
   /** Waits in real time until no handler is blocking virtual time. */
-  async #untilFree(): Promise<void> {
+  async #waitForHandlers(): Promise<void> {
     const { log } = this.#parts
     let [last, waitedMs] = [realNow(), 0]
-    for (let turns = 0; log.holder !== undefined && this.#failure === undefined; turns++) {
-      if (turns < TURNS) await realTurn()
+    for (let turns = 0; log.blockingRun !== undefined && this.#failure === undefined; turns++) {
+      if (turns < SPIN_TURNS) await realTurn()
       else await realSleep(1)
-      const { holder } = log
+      const { blockingRun: holder } = log
       const now = realNow()
       // Do not charge the handler for time in which the process was suspended, as on an overloaded machine.
       waitedMs += Math.min(now - last, STALL_MS)
@@ -245,12 +245,12 @@ export class Driver {
   #skipTowards(at: number): boolean {
     if (this.#idleUntil === undefined) return true
     const { clock, userTimers } = this.#parts
-    const end = Math.min(this.#idleUntil, Math.floor(userTimers.nextAt) - LEAD_MS)
+    const end = Math.min(this.#idleUntil, Math.floor(userTimers.nextAt) - SKIP_MARGIN_MS)
     const ms = Math.max(0, Math.min(at, end) - clock.now())
     clock.jump(ms)
     this.#skippedMs += ms
     if (at < end) return false
-    this.wake()
+    this.endSkip()
     return true
   }
 
@@ -258,15 +258,16 @@ export class Driver {
   #endOfIdleTime(): number | undefined {
     const { clock, log, nodes, workTimers, userTimers } = this.#parts
     const now = clock.monotonic()
-    if (this.#calls > 0 || log.isRunning || now < this.#askAt || now < this.#settledAt) return undefined
-    const isAlone = nodes.length === 1
-    const quietMs = now - this.#stirredAt
-    if ((!isAlone && quietMs < REST_MS) || workTimers.isPending) return undefined
+    if (this.#callsInFlight > 0 || log.isRunning || now < this.#nextIdleCheckAt || now < this.#settledAt)
+      return undefined
+    const isStandalone = nodes.length === 1
+    const quietMs = now - this.#lastActivityAt
+    if ((!isStandalone && quietMs < IDLE_AFTER_MS) || workTimers.isPending) return undefined
     const due = nodes.reduce((first, node) => Math.min(first, node.nextDueAt), userTimers.nextAt)
-    const end = Math.floor(Math.min(due - LEAD_MS, this.#nowAt + AHEAD_MS / 4))
-    if (end - this.#nowAt < JUMP_MS_MIN) return undefined
-    if (isAlone || nodes.every(({ restMs }) => quietMs >= restMs)) return end
-    this.#askAt = now + ASK_MS
+    const end = Math.floor(Math.min(due - SKIP_MARGIN_MS, this.#nowAt + LOOKAHEAD_MS / 4))
+    if (end - this.#nowAt < SKIP_MS_MIN) return undefined
+    if (isStandalone || nodes.every(({ idleAfterMs: restMs }) => quietMs >= restMs)) return end
+    this.#nextIdleCheckAt = now + IDLE_CHECK_MS
     return undefined
   }
 }

@@ -7,7 +7,7 @@
  */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { defined, definedIn } from '../src/api/handlers/define-handler.ts'
+import { attachHandlerOptions, getHandlerMetadata } from '../src/api/handlers/define-handler.ts'
 import type { HandlerRun, Run } from '../src/api/handlers/run.ts'
 import type { Handler } from '../src/api/types.ts'
 import type { RunFilter, TestRun } from './types.ts'
@@ -43,18 +43,18 @@ export class RunLog {
   /**
    * Wraps a handler so that its invocations are recorded. With `takesBatches`, the handler receives an array of runs.
    */
-  recorded(node: number, handler: Handler, takesBatches = false): Handler {
-    const known = definedIn(handler)
+  wrapHandler(node: number, handler: Handler, takesBatches = false): Handler {
+    const known = getHandlerMetadata(handler)
     if (known?.handler !== undefined) {
       const { options, batches, handler: own } = known
-      return defined(
+      return attachHandlerOptions(
         options,
-        this.recorded(node, own, batches !== undefined) as (of: unknown) => unknown,
+        this.wrapHandler(node, own, batches !== undefined) as (of: unknown) => unknown,
       ) as Handler
     }
     if (!takesBatches) {
       const one = (run: Run): unknown =>
-        this.#enter(
+        this.#invoke(
           node,
           [run],
           () => handler(run),
@@ -64,7 +64,7 @@ export class RunLog {
       return Object.assign(one, { toString: () => String(handler) })
     }
     const many = (runs: readonly Run[]): unknown =>
-      this.#enter(
+      this.#invoke(
         node,
         runs,
         () => handler(runs as never),
@@ -74,14 +74,14 @@ export class RunLog {
   }
 
   /** The first run whose handler is working in real time and therefore blocking virtual time. */
-  get holder(): TestRun | undefined {
+  get blockingRun(): TestRun | undefined {
     for (const { report, waiting, entries } of this.#open)
       if (report === undefined && waiting === 0) return entries[0]
     return undefined
   }
 
   /** True if a handler has settled and its outcome has not been reported. */
-  get isReady(): boolean {
+  get hasUnreportedOutcomes(): boolean {
     for (const { report } of this.#open) if (report !== undefined) return true
     return false
   }
@@ -102,17 +102,17 @@ export class RunLog {
     return this.#open.size > 0 || this.#withSteps.size > 0
   }
 
-  get isInside(): boolean {
+  get isInsideHandler(): boolean {
     return this.#current.getStore() !== undefined
   }
 
   /** Runs `act` outside the async context of the calling handler, if there is one. */
-  outside<T>(act: () => T): T {
+  runOutsideHandler<T>(act: () => T): T {
     return this.#current.exit(act)
   }
 
   /** Marks the calling handler as waiting for the mesh, so that virtual time can advance until the promise settles. */
-  waits<T>(promise: Promise<T>): Promise<T> {
+  awaitMesh<T>(promise: Promise<T>): Promise<T> {
     const invocation = this.#current.getStore()
     if (invocation === undefined) return promise
     invocation.waiting++
@@ -120,25 +120,25 @@ export class RunLog {
   }
 
   /** Returns a function that reports whether the calling handler's node has since crashed. */
-  lostOfCaller(): () => boolean {
+  createCrashCheck(): () => boolean {
     const invocation = this.#current.getStore()
     return () => invocation !== undefined && this.#lost.has(invocation)
   }
 
   /** Stops tracking all handlers, because the mesh is closing. */
-  letGo(): void {
+  releaseAll(): void {
     this.#open.clear()
     this.#withSteps.clear()
   }
 
   /** Marks the invocations on a node as lost, because its process has ended. */
-  lost(node: number): void {
+  markNodeLost(node: number): void {
     for (const invocation of [...this.#open, ...this.#withSteps]) {
       if (invocation.entries[0]?.node !== node) continue
       this.#lost.add(invocation)
       this.#withSteps.delete(invocation)
       this.#open.delete(invocation)
-      for (const entry of invocation.entries) this.#end(entry, 'lost')
+      for (const entry of invocation.entries) this.#recordEnd(entry, 'lost')
     }
   }
 
@@ -156,22 +156,22 @@ export class RunLog {
   }
 
   /** Invokes a handler. `resultsOf` splits its return value into one result per run. */
-  #enter(
+  #invoke(
     node: number,
     runs: readonly Run[],
     call: () => unknown,
     resultsOf: (result: unknown) => readonly unknown[],
   ): unknown {
-    const entries = runs.map(run => this.#entered(node, run))
+    const entries = runs.map(run => this.#recordStart(node, run))
     const invocation: Invocation = { entries, waiting: 0, report: undefined }
     for (const run of runs) this.#watchSteps(run as HandlerRun, invocation)
     const completed = (result: unknown): void => {
       const results = resultsOf(result)
       for (const [i, entry] of entries.entries())
-        this.#end(entry, results[i] instanceof Error ? 'failed' : 'completed', results[i])
+        this.#recordEnd(entry, results[i] instanceof Error ? 'failed' : 'completed', results[i])
     }
     const failed = (error: unknown): void => {
-      for (const entry of entries) this.#end(entry, 'failed', error)
+      for (const entry of entries) this.#recordEnd(entry, 'failed', error)
     }
     // The run can end during the call, if the handler calls run.restart() before its first await.
     this.#open.add(invocation)
@@ -208,7 +208,7 @@ export class RunLog {
     })
   }
 
-  #entered(node: number, run: Run): Entry {
+  #recordStart(node: number, run: Run): Entry {
     const at = this.#now()
     const { taskId: task, name, attempt, payload, scheduledAt, idempotencyKey: id } = run
     const entry: Entry = {
@@ -226,8 +226,10 @@ export class RunLog {
       endedAt: null,
     }
     this.#entries.push(entry)
-    if (run.signal.aborted) this.#end(entry, 'aborted', run.signal.reason)
-    run.signal.addEventListener('abort', () => this.#end(entry, 'aborted', run.signal.reason), { once: true })
+    if (run.signal.aborted) this.#recordEnd(entry, 'aborted', run.signal.reason)
+    run.signal.addEventListener('abort', () => this.#recordEnd(entry, 'aborted', run.signal.reason), {
+      once: true,
+    })
     return entry
   }
 
@@ -254,23 +256,23 @@ export class RunLog {
     run.step = (name, fn, options) => {
       this.#withSteps.add(invocation)
       const undo = typeof options?.undo === 'function' ? { ...options, undo: watched(options.undo) } : options
-      return this.waits(
+      return this.awaitMesh(
         step.call(run, name, typeof fn === 'function' ? watched(fn) : fn, undo as never),
       ) as never
     }
-    run.sleep = (duration, options) => this.waits(sleep.call(run, duration, options))
-    run.sleepUntil = (time, options) => this.waits(sleepUntil.call(run, time, options))
-    run.waitFor = (name, options) => this.waits(waitFor.call(run, name, options))
-    run.all = ((tasks: never, options: never) => this.waits(all.call(run, tasks, options))) as never
+    run.sleep = (duration, options) => this.awaitMesh(sleep.call(run, duration, options))
+    run.sleepUntil = (time, options) => this.awaitMesh(sleepUntil.call(run, time, options))
+    run.waitFor = (name, options) => this.awaitMesh(waitFor.call(run, name, options))
+    run.all = ((tasks: never, options: never) => this.awaitMesh(all.call(run, tasks, options))) as never
     run.onEnd = () => {
       this.#withSteps.delete(invocation)
       for (const work of works) this.#open.delete(work)
       if (!this.#open.delete(invocation)) return
-      for (const entry of invocation.entries) this.#end(entry, 'waiting')
+      for (const entry of invocation.entries) this.#recordEnd(entry, 'waiting')
     }
   }
 
-  #end(
+  #recordEnd(
     entry: Entry,
     outcome: 'completed' | 'failed' | 'waiting' | 'aborted' | 'lost',
     value?: unknown,

@@ -25,16 +25,16 @@ import type { Store } from '../src/ports/store.ts'
 import { SETTLE_MS, type UserTimers, type WorkTimers } from './timers.ts'
 
 /** The engine reads its clock this often, so a skip must end at least this long before the next task is due. */
-export const LOOK_MS = 250
+export const CLOCK_POLL_MS = 250
 /**
  * How far ahead the due loader reads. All tasks due in this period are in memory, so the engine knows the next due
  * time.
  */
-export const AHEAD_MS = 400 * 86_400_000
+export const LOOKAHEAD_MS = 400 * 86_400_000
 /** The number of hash ranges. It matches the simulator and is lower than in production. */
 export const RANGES = 16
 /** A fully replicated mesh counts as idle after this long without activity. */
-export const REST_MS = 600
+export const IDLE_AFTER_MS = 600
 
 interface NodeSettings {
   readonly handlers: Handlers
@@ -58,7 +58,7 @@ interface NodeEvents {
   /** Returns the number of running nodes that this node can reach, including itself. */
   reachable(): number
   /** Called on every write and engine event, to signal that the mesh is not idle. */
-  stirred(): void
+  onActivity(): void
   /** Called when the node's process ends. `error` is set unless the test ended the process. */
   ended(error: unknown): void
 }
@@ -70,8 +70,8 @@ export class SimulatedNode {
   readonly #settings: NodeSettings
   readonly #events: NodeEvents
   #disk: SimulatedDisk
-  #disks = 0
-  #lives = 0
+  #diskCount = 0
+  #incarnations = 0
   #process: SimulatedProcess | undefined
   #died: ((error: CarillonError) => void) | undefined
   #engine: Engine | undefined
@@ -112,8 +112,8 @@ export class SimulatedNode {
    * How long the node must be without writes and events to count as idle. Infinity while a state change is pending,
    * such as an unreachable member that will be declared gone.
    */
-  get restMs(): number {
-    if (!this.isUp || this.host === undefined) return REST_MS
+  get idleAfterMs(): number {
+    if (!this.isUp || this.host === undefined) return IDLE_AFTER_MS
     const mesh = this.#engine?.mesh
     if (mesh?.membership.isAdmitted !== true) return Number.POSITIVE_INFINITY
     const { stores } = mesh.status()
@@ -124,7 +124,7 @@ export class SimulatedNode {
     if (mesh.ranges.watched > 0) return Number.POSITIVE_INFINITY
     const { unsure, waiting } = mesh.ranges.status()
     // An isolated node may never confirm that it owns its ranges, so this wait must be finite.
-    return unsure > 0 || waiting > 0 || mesh.ranges.copying > 0 ? SETTLE_MS : REST_MS
+    return unsure > 0 || waiting > 0 || mesh.ranges.copying > 0 ? SETTLE_MS : IDLE_AFTER_MS
   }
 
   /** Returns the number of ranges that the node owns, which is 0 while it is down. */
@@ -143,18 +143,21 @@ export class SimulatedNode {
   /** Starts a new process. Rejects if its engine does not start. */
   async start(expect: number | undefined): Promise<Node> {
     const { clock, random, host, workTimers, userTimers } = this.#ports
-    this.#lives++
+    this.#incarnations++
     const process = new SimulatedProcess(clock, new Trace(clock, {}))
     this.#process = process
-    const chance = random.fork(`life ${this.#lives}`)
-    const store = this.#watched(new ProcessStore(new SimulatedStore(this.#disk), process))
+    const processRandom = random.fork(`life ${this.#incarnations}`)
+    const store = this.#observeWrites(new ProcessStore(new SimulatedStore(this.#disk), process))
     const network = host && new SimulatedNetwork(host, process, { self: host.name })
-    const own = this.#skewed(process.clock, (ms, callback) =>
+    const engineClock = this.#skewed(process.clock, (ms, callback) =>
       workTimers.track(process.clock.setTimer(ms, callback), ms),
     )
-    const engine = new Engine({ clock: own, random: chance, store, network, Mesh }, this.#options(expect))
+    const engine = new Engine(
+      { clock: engineClock, random: processRandom, store, network, Mesh },
+      this.#options(expect),
+    )
     // Skipping idle time causes `clock-jump` events, so they do not count as activity.
-    engine.events.subscribe({ read: ({ type }) => type === 'clock-jump' || this.#events.stirred() })
+    engine.events.subscribe({ read: ({ type }) => type === 'clock-jump' || this.#events.onActivity() })
     this.#engine = engine
     engine.stopped.then(
       () => this.#end(process, undefined),
@@ -165,7 +168,7 @@ export class SimulatedNode {
     const userClock = this.#skewed(process.clock, (ms, callback) =>
       userTimers.set(process.clock, ms, callback),
     )
-    return this.#attach(engine, process, chance, userClock)
+    return this.#attach(engine, process, processRandom, userClock)
   }
 
   kill(powerCut: boolean): void {
@@ -198,7 +201,7 @@ export class SimulatedNode {
     // There is no worker thread. `died` simulates its exit, and `close()` has nothing to wait for.
     const thread = { threadId: -1, once: () => undefined } as unknown as BaseClientParts['thread']
     const { concurrency, profile, handlers } = this.#settings
-    const worker = `node-${this.number}-${this.#lives}`
+    const worker = `node-${this.number}-${this.#incarnations}`
     return new LocalNode(
       { channel: ours, random: random.fork('front'), clock, thread, died },
       { worker, profile, concurrency, handlers },
@@ -219,8 +222,8 @@ export class SimulatedNode {
     return {
       // Sync run outcomes immediately, so that they survive a crash that the test triggers next.
       store: { ...store, ranges: RANGES, journal: { ...store.journal, lazyMs: 0 } },
-      timers: { ...timers, sleepMsMax: LOOK_MS },
-      dueLoader: { ...dueLoader, aheadMs: AHEAD_MS },
+      timers: { ...timers, sleepMsMax: CLOCK_POLL_MS },
+      dueLoader: { ...dueLoader, aheadMs: LOOKAHEAD_MS },
       mesh: {
         ...mesh,
         join,
@@ -232,10 +235,10 @@ export class SimulatedNode {
     }
   }
 
-  #watched(store: Store): Store {
+  #observeWrites(store: Store): Store {
     const write = store.write.bind(store)
     store.write = (ops, options) => {
-      this.#events.stirred()
+      this.#events.onActivity()
       return write(ops, options)
     }
     return store
@@ -243,6 +246,9 @@ export class SimulatedNode {
 
   #emptyDisk(): SimulatedDisk {
     const { clock, random } = this.#ports
-    return new SimulatedDisk({ clock, random: random.fork(`disk ${this.#disks++}`) }, { latencyMs: () => 0 })
+    return new SimulatedDisk(
+      { clock, random: random.fork(`disk ${this.#diskCount++}`) },
+      { latencyMs: () => 0 },
+    )
   }
 }

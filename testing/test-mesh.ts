@@ -4,7 +4,7 @@ import type { SimulatedHost } from '../sim/network/host.ts'
 import { SimulatedSwitch } from '../sim/network/switch.ts'
 import { SeededRandom } from '../sim/seeded-random.ts'
 import { VirtualClock } from '../sim/virtual-clock.ts'
-import { type CheckReport, CheckTally, Rehearsal, type StoredTask } from '../src/api/steps/rehearsal.ts'
+import { type CheckReport, CheckTally, ReplayCheck, type StoredTask } from '../src/api/steps/rehearsal.ts'
 import type { Duration, Handler, Handlers, Instant, Node } from '../src/api/types.ts'
 import { CarillonError, isCarillonError } from '../src/errors.ts'
 import { invalid } from '../src/model/task/options/schema.ts'
@@ -43,10 +43,10 @@ export interface MeshSettings {
 }
 
 /** The virtual time allowed for bootstrapping, which is complete when every range has an owner. */
-const FOUNDING_MS_MAX = 120_000
+const BOOTSTRAP_MS_MAX = 120_000
 const DAY_MS = 86_400_000
 /** Network links have no latency or loss, so that tasks run exactly at their scheduled times. */
-const AT_ONCE = {
+const IDEAL_LINK = {
   latencyMs: 0,
   jitterMs: 0,
   loss: 0,
@@ -60,24 +60,24 @@ export class SimulatedTestMesh implements TestMesh {
   readonly #clock: VirtualClock
   readonly #switch: SimulatedSwitch
   readonly #simulated: readonly SimulatedNode[]
-  readonly #fronts: Node[] = []
+  readonly #apiNodes: Node[] = []
   readonly #log: RunLog
   readonly #userTimers: UserTimers
   readonly #driver: Driver
-  #realDate: (() => void) | undefined
+  #restoreDate: (() => void) | undefined
   #closing: Promise<void> | undefined
 
   constructor(settings: MeshSettings) {
     this.#settings = settings
     const { startAt, seed, nodes, concurrency, profile, replicas, handlerMs } = settings
     // Start the clock early, so that bootstrapping finishes before `startAt`.
-    this.#clock = new VirtualClock({ wallMs: startAt - 2 * FOUNDING_MS_MAX })
+    this.#clock = new VirtualClock({ wallMs: startAt - 2 * BOOTSTRAP_MS_MAX })
     const clock = this.#clock
     this.#userTimers = new UserTimers(() => clock.monotonic() + clock.wallOffset)
     const timers = { workTimers: new WorkTimers(clock), userTimers: this.#userTimers }
     const random = new SeededRandom(`test mesh ${seed}`)
     this.#log = new RunLog(() => clock.now())
-    this.#switch = new SimulatedSwitch({ clock, random: random.fork('switch') }, { conditions: AT_ONCE })
+    this.#switch = new SimulatedSwitch({ clock, random: random.fork('switch') }, { conditions: IDEAL_LINK })
     const hosts = Array.from({ length: nodes }, (_, i) =>
       nodes === 1 ? undefined : this.#switch.host(`node-${i}`),
     )
@@ -85,17 +85,17 @@ export class SimulatedTestMesh implements TestMesh {
     this.#simulated = hosts.map((host, i) => {
       const handlers: Record<string, Handler> = {}
       for (const [name, handler] of Object.entries(settings.handlers))
-        handlers[name] = this.#log.recorded(i, handler)
+        handlers[name] = this.#log.wrapHandler(i, handler)
       return new SimulatedNode(
         i,
         { clock, random: random.fork(`node ${i}`), host, ...timers },
         { handlers, concurrency, profile, replicas, join },
         {
           reachable: () => this.#reachable(host),
-          stirred: () => this.#driver.stirred(),
+          onActivity: () => this.#driver.recordActivity(),
           ended: error => {
-            this.#log.lost(i)
-            this.#driver.disturbed()
+            this.#log.markNodeLost(i)
+            this.#driver.recordFault()
             if (error !== undefined) this.#driver.fail(error)
           },
         },
@@ -110,18 +110,18 @@ export class SimulatedTestMesh implements TestMesh {
     const { startAt } = this.#settings
     const starting = nodes.map(node => this.#start(node, nodes.length))
     await this.#driver.call(Promise.all(starting))
-    const isFounded = (): boolean =>
+    const isBootstrapped = (): boolean =>
       nodes.length === 1 || nodes.reduce((sum, node) => sum + node.ownedRanges(), 0) === RANGES
-    if (!(await this.#driver.until(isFounded, this.#clock.now() + FOUNDING_MS_MAX)))
+    if (!(await this.#driver.until(isBootstrapped, this.#clock.now() + BOOTSTRAP_MS_MAX)))
       throw new CarillonError('STUCK', 'The test mesh failed to start. This is a bug in Carillon.')
     await this.#driver.advanceTo(startAt)
-    if (this.#settings.fakeDate) this.#realDate = fakeDate(() => this.now)
+    if (this.#settings.fakeDate) this.#restoreDate = fakeDate(() => this.now)
   }
 
   async check(handlers: Handlers): Promise<CheckReport> {
     if (typeof handlers !== 'object' || handlers === null)
       throw invalid('handlers', handlers, 'an object of handlers by name')
-    const node = this.#fronts[
+    const node = this.#apiNodes[
       Math.max(
         0,
         this.#simulated.findIndex(({ isUp }) => isUp),
@@ -133,7 +133,7 @@ export class SimulatedTestMesh implements TestMesh {
       for (const id of ids) pieces[id] = String((await node.task(id))?.payload)
       stored.push({ record, pieces })
     }
-    const rehearsal = new Rehearsal(
+    const replayCheck = new ReplayCheck(
       handlers,
       {
         now: () => this.now,
@@ -143,17 +143,17 @@ export class SimulatedTestMesh implements TestMesh {
       0,
     )
     const tally = new CheckTally()
-    for (const runs of await Promise.all(stored.map(task => rehearsal.of(task))))
+    for (const runs of await Promise.all(stored.map(task => replayCheck.checkTask(task))))
       for (const run of runs) tally.add(run)
     return tally.report
   }
 
   get node(): Node {
-    return this.#fronts[0] as Node
+    return this.#apiNodes[0] as Node
   }
 
   get nodes(): readonly Node[] {
-    return [...this.#fronts]
+    return [...this.#apiNodes]
   }
 
   get now(): number {
@@ -219,7 +219,7 @@ export class SimulatedTestMesh implements TestMesh {
 
   sleep(duration: Duration, { signal }: SleepOptions = {}): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const isLost = this.#log.lostOfCaller()
+    const isLost = this.#log.createCrashCheck()
     const timer = this.#userTimers.set(
       this.#clock,
       parseDuration(duration, 'duration'),
@@ -231,69 +231,69 @@ export class SimulatedTestMesh implements TestMesh {
     }
     if (signal?.aborted === true) abort()
     else signal?.addEventListener('abort', abort, { once: true })
-    return this.#log.waits(promise.finally(() => signal?.removeEventListener('abort', abort)))
+    return this.#log.awaitMesh(promise.finally(() => signal?.removeEventListener('abort', abort)))
   }
 
   meanwhile<T>(promise: PromiseLike<T>): Promise<T> {
-    return this.#log.waits(Promise.resolve(promise))
+    return this.#log.awaitMesh(Promise.resolve(promise))
   }
 
   partition(...groups: ReadonlyArray<readonly number[]>): () => void {
     for (const group of groups)
       if (!Array.isArray(group))
         throw invalid('partition', group, 'groups of nodes, as in partition([0], [1, 2])')
-    const named = groups.flat().map(number => this.#at(number, 'partition'))
+    const named = groups.flat().map(number => this.#nodeAt(number, 'partition'))
     if (new Set(named).size < named.length)
       throw invalid('partition', groups, 'groups that have no node in common')
     const rest = this.#simulated.filter(node => !named.includes(node))
-    const sides = [...groups.map(group => group.map(number => this.#at(number, 'partition'))), rest]
+    const sides = [...groups.map(group => group.map(number => this.#nodeAt(number, 'partition'))), rest]
     const hosts = sides.map(side => side.flatMap(({ host }) => host ?? []))
     const heals = hosts.flatMap((one, i) =>
       hosts.slice(i + 1).map(other => this.#switch.partition(one, other)),
     )
-    this.#driver.disturbed()
+    this.#driver.recordFault()
     return () => {
       for (const heal of heals) heal()
-      this.#driver.disturbed()
+      this.#driver.recordFault()
     }
   }
 
   heal(): void {
     this.#switch.heal()
-    this.#driver.disturbed()
+    this.#driver.recordFault()
   }
 
   crash(number: number, options: CrashOptions = {}): void {
     checkNames('options', options, ['powerCut'])
     const { powerCut = false } = options
-    const node = this.#at(number, 'node')
+    const node = this.#nodeAt(number, 'node')
     if (!node.isUp)
       throw new CarillonError('CONFLICT', `Cannot crash node ${number}, because it is already down.`)
-    this.#driver.disturbed()
+    this.#driver.recordFault()
     node.kill(powerCut)
   }
 
   async restart(number: number, options: RestartOptions = {}): Promise<Node> {
     checkNames('options', options, ['wipe'])
     const { wipe = false } = options
-    const node = this.#at(number, 'node')
+    const node = this.#nodeAt(number, 'node')
     if (node.isUp)
       throw new CarillonError(
         'CONFLICT',
         `Cannot restart node ${number}, because it is still running. Crash or close the node first.`,
       )
     if (this.#closing !== undefined) throw new CarillonError('CLOSED', 'The test mesh was closed.')
-    this.#driver.disturbed()
+    this.#driver.recordFault()
     if (wipe) node.wipe()
     await this.#driver.call(this.#start(node, undefined))
-    return this.#fronts[number] as Node
+    return this.#apiNodes[number] as Node
   }
 
   skew(number: number, by: Duration): void {
-    const node = this.#at(number, 'node')
+    const node = this.#nodeAt(number, 'node')
     const isBack = typeof by === 'number' ? by < 0 : /^\s*-/.test(by)
     const size = typeof by === 'number' ? Math.abs(by) : by.replace(/^\s*[-+]/, '')
-    this.#driver.disturbed()
+    this.#driver.recordFault()
     node.skewMs = parseDuration(size, 'by') * (isBack ? -1 : 1)
   }
 
@@ -308,24 +308,24 @@ export class SimulatedTestMesh implements TestMesh {
 
   async #close(): Promise<void> {
     try {
-      this.#log.letGo()
-      const up = this.#fronts.filter((_, i) => this.#simulated[i]?.isUp === true)
-      await Promise.all(up.map(front => front.close({ graceMs: 0 })))
+      this.#log.releaseAll()
+      const up = this.#apiNodes.filter((_, i) => this.#simulated[i]?.isUp === true)
+      await Promise.all(up.map(apiNode => apiNode.close({ graceMs: 0 })))
     } catch (error) {
       // A stuck handler has already been reported to the call that was waiting for it.
       if (!isCarillonError(error, 'STUCK')) throw error
     } finally {
       for (const node of this.#simulated) node.kill(false)
-      this.#realDate?.()
+      this.#restoreDate?.()
     }
   }
 
   async #start(node: SimulatedNode, expect: number | undefined): Promise<void> {
-    const front = await node.start(expect)
-    this.#fronts[node.number] = trackedNode(front, {
-      call: promise => this.#log.waits(this.#driver.call(promise)),
-      wait: (promise, what) => this.#log.waits(this.#driver.wait(promise, what)),
-      recorded: (handler, takesBatches) => this.#log.recorded(node.number, handler, takesBatches),
+    const apiNode = await node.start(expect)
+    this.#apiNodes[node.number] = trackedNode(apiNode, {
+      call: promise => this.#log.awaitMesh(this.#driver.call(promise)),
+      wait: (promise, what) => this.#log.awaitMesh(this.#driver.wait(promise, what)),
+      recorded: (handler, takesBatches) => this.#log.wrapHandler(node.number, handler, takesBatches),
       skewMs: () => node.skewMs,
     })
   }
@@ -339,7 +339,7 @@ export class SimulatedTestMesh implements TestMesh {
     ).length
   }
 
-  #at(number: number, field: string): SimulatedNode {
+  #nodeAt(number: number, field: string): SimulatedNode {
     const node = this.#simulated[number]
     if (node === undefined)
       throw invalid(field, number, `a node index from 0 to ${this.#simulated.length - 1}`)

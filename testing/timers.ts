@@ -23,18 +23,18 @@ export class WorkTimers {
   }
 
   get isPending(): boolean {
-    this.#closeInstant()
+    this.#promoteRecentTimers()
     return this.#pending.size > 0 || (this.#activeAt === this.#recentAt && this.#recent.size > 0)
   }
 
   noteActivity(): void {
-    this.#closeInstant()
+    this.#promoteRecentTimers()
     this.#activeAt = this.#clock.monotonic()
   }
 
   track(timer: Timer, delayMs: number): Timer {
     if (delayMs > SETTLE_MS) return timer
-    this.#closeInstant()
+    this.#promoteRecentTimers()
     this.#recent.set(timer, this.#recentAt + delayMs)
     return {
       cancel: () => {
@@ -45,7 +45,7 @@ export class WorkTimers {
     }
   }
 
-  #closeInstant(): void {
+  #promoteRecentTimers(): void {
     const now = this.#clock.monotonic()
     if (now === this.#recentAt) return
     if (this.#activeAt === this.#recentAt)

@@ -21,7 +21,7 @@ interface Tracker {
 }
 
 /** Smaller clock steps are not reported, which matches the engine's threshold. */
-const JUMP_MS = 1000
+const CLOCK_JUMP_MS_MIN = 1000
 
 type Listener = (event: EngineEvent) => void
 
@@ -31,20 +31,20 @@ export function trackedNode(node: Node, tracker: Tracker): Node {
   /**
    * The engine sees each skip of idle time as a clock step. This filter passes on only the steps caused by `skew()`.
    */
-  const steps = (listener: Listener): Listener => {
+  const filterClockJumps = (listener: Listener): Listener => {
     const known = listeners.get(listener)
     if (known !== undefined) return known
-    let toldMs = tracker.skewMs()
-    const hear = (event: EngineEvent): void => {
-      const byMs = tracker.skewMs() - toldMs
-      toldMs += byMs
-      if (Math.abs(byMs) > JUMP_MS) listener({ ...event, byMs } as EngineEvent)
+    let reportedSkewMs = tracker.skewMs()
+    const filtered = (event: EngineEvent): void => {
+      const byMs = tracker.skewMs() - reportedSkewMs
+      reportedSkewMs += byMs
+      if (Math.abs(byMs) > CLOCK_JUMP_MS_MIN) listener({ ...event, byMs } as EngineEvent)
     }
-    listeners.set(listener, hear)
-    return hear
+    listeners.set(listener, filtered)
+    return filtered
   }
 
-  const special: Readonly<Record<string, (...args: never[]) => unknown>> = {
+  const overrides: Readonly<Record<string, (...args: never[]) => unknown>> = {
     handle(name: string, handler: Handler, options?: HandlerOptions) {
       const isOwn = typeof handler === 'function'
       const recorded = isOwn ? tracker.recorded(handler, options?.batch !== undefined) : handler
@@ -52,16 +52,16 @@ export function trackedNode(node: Node, tracker: Tracker): Node {
     },
     result: (id: string, options?: CallOptions) => tracker.wait(node.result(id, options), `the end of ${id}`),
     on(type: EngineEvent['type'], listener: Listener) {
-      node.on(type, type === 'clock-jump' ? steps(listener) : listener)
+      node.on(type, type === 'clock-jump' ? filterClockJumps(listener) : listener)
       return proxy
     },
     off(type: EngineEvent['type'], listener: Listener) {
-      node.off(type, type === 'clock-jump' ? steps(listener) : listener)
+      node.off(type, type === 'clock-jump' ? filterClockJumps(listener) : listener)
       return proxy
     },
     async schedule(...args: Parameters<Node['schedule']>) {
-      const made = (await tracker.call(node.schedule(...args))) as unknown
-      return Array.isArray(made) ? made.map(tracked) : tracked(made as Task)
+      const scheduled = (await tracker.call(node.schedule(...args))) as unknown
+      return Array.isArray(scheduled) ? scheduled.map(tracked) : tracked(scheduled as Task)
     },
     tasks: (...args: Parameters<Node['tasks']>) => trackedEach(node.tasks(...args)),
     runs(of: string | RunsFilter, options?: CallOptions) {
@@ -105,7 +105,7 @@ export function trackedNode(node: Node, tracker: Tracker): Node {
   const proxy: Node = new Proxy(node, {
     get(_, property) {
       if (property === 'calendars') return calendars
-      if (typeof property === 'string' && Object.hasOwn(special, property)) return special[property]
+      if (typeof property === 'string' && Object.hasOwn(overrides, property)) return overrides[property]
       const value: unknown = Reflect.get(node, property, node)
       if (typeof value !== 'function') return value
       return (...args: unknown[]) => {

@@ -17,10 +17,10 @@ export function fakeDate(now: () => number): () => void {
   })
   globalThis.Date = VirtualDate
   isFaked = true
-  let isBack = false
+  let isRestored = false
   return () => {
-    if (isBack) return
-    isBack = true
+    if (isRestored) return
+    isRestored = true
     isFaked = false
     // Another library may have replaced `Date` in the meantime.
     if (globalThis.Date === VirtualDate) globalThis.Date = RealDate

@@ -9,10 +9,10 @@ import type { CronSchedule, EverySchedule } from '../../src/model/task/schedule/
 const MINUTE_MS = 60_000
 const QUARTER_MS = 15 * MINUTE_MS
 /** Margin around the searched interval. No UTC offset change is larger. */
-const AROUND_MS = 3 * 3_600_000
+const OFFSET_CHANGE_MS_MAX = 3 * 3_600_000
 
 /** Returns the schedule's occurrences in (after, upTo], ignoring `max`. `offset` supplies the time zone data. */
-export function instantsOf(
+export function expectedOccurrences(
   schedule: CronSchedule | EverySchedule,
   after: number,
   upTo: number,
@@ -21,18 +21,20 @@ export function instantsOf(
   const from = Math.max(after, (schedule.start ?? Number.NEGATIVE_INFINITY) - 1)
   const to = Math.min(upTo, schedule.end ?? Number.POSITIVE_INFINITY)
   const found =
-    schedule.kind === 'cron' ? cronInstants(schedule, from, to, offset) : everyInstants(schedule, from, to)
+    schedule.kind === 'cron'
+      ? cronOccurrences(schedule, from, to, offset)
+      : intervalOccurrences(schedule, from, to)
   return found.filter(at => at > from && at <= to).sort((a, b) => a - b)
 }
 
-function everyInstants({ anchor, everyMs }: EverySchedule, from: number, to: number): number[] {
+function intervalOccurrences({ anchor, everyMs }: EverySchedule, from: number, to: number): number[] {
   const found: number[] = []
   for (let k = Math.floor((from - anchor) / everyMs) - 1; anchor + k * everyMs <= to; k++)
     found.push(anchor + k * everyMs)
   return found
 }
 
-function cronInstants(
+function cronOccurrences(
   { pattern, tz, dst }: CronSchedule,
   from: number,
   to: number,
@@ -45,7 +47,11 @@ function cronInstants(
   const shifts = dst.gap === 'auto' ? !star : dst.gap === 'shift'
   const overlap = dst.overlap !== 'auto' ? dst.overlap : star ? 'both' : 'first'
   const minutes: number[] = []
-  const { instants, missing } = readings(at => offset(tz, at), from - AROUND_MS, to + AROUND_MS)
+  const { instants, missing } = scanLocalMinutes(
+    at => offset(tz, at),
+    from - OFFSET_CHANGE_MS_MAX,
+    to + OFFSET_CHANGE_MS_MAX,
+  )
   const fires = (local: number): boolean => {
     const date = new Date(local)
     return matches(minute, date.getUTCMinutes()) && matches(hour, date.getUTCHours())
@@ -70,7 +76,7 @@ function matches(field: string, value: number): boolean {
 }
 
 /** Maps each local minute to its timestamps, and each nonexistent local minute to the length of its DST gap. */
-function readings(
+function scanLocalMinutes(
   offset: (at: number) => number,
   from: number,
   to: number,

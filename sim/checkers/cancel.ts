@@ -5,15 +5,15 @@
 
 import type { Op } from '../history.ts'
 import type { Checker } from './checker.ts'
-import { manualRuns, maybeManual, redriven, seconds, UNDER_WAY_MS } from './story.ts'
+import { IN_FLIGHT_MS, manualRuns, mayBeRedriven, maybeManual, seconds } from './story.ts'
 
 export const cancel: Checker = {
   name: 'cancel',
   check(history, fail) {
-    for (const story of history.stories.values()) {
-      if (story.loose) continue
-      const manual = manualRuns(story)
-      for (const [i, op] of story.ops.entries()) {
+    for (const taskLog of history.stories.values()) {
+      if (taskLog.hasConcurrentCalls) continue
+      const manual = manualRuns(taskLog)
+      for (const [i, op] of taskLog.ops.entries()) {
         if (
           op.ackAt === undefined ||
           op.outcome !== 'done' ||
@@ -22,17 +22,20 @@ export const cancel: Checker = {
           continue
         // A resume that had no effect is not journaled. If it is retried after a crash, it can undo a later pause.
         const isRepeated = ({ method, sendCount }: Op): boolean => method === 'resume' && sendCount > 1
-        if (op.method === 'pause' && story.ops.slice(0, i).some(isRepeated)) continue
-        const from = op.ackAt + UNDER_WAY_MS
+        if (op.method === 'pause' && taskLog.ops.slice(0, i).some(isRepeated)) continue
+        const from = op.ackAt + IN_FLIGHT_MS
         const ending = op.method === 'cancel' ? ['schedule'] : ['schedule', 'resume', 'cancel']
         const to =
-          story.ops.slice(i + 1).find(later => ending.includes(later.method))?.sentAt ??
+          taskLog.ops.slice(i + 1).find(later => ending.includes(later.method))?.sentAt ??
           Number.POSITIVE_INFINITY
-        for (const attempt of story.attempts) {
+        for (const attempt of taskLog.attempts) {
           if (attempt.startedAt <= from || attempt.startedAt >= to) continue
           if (op.method === 'pause') {
             if (history.reachedAt(attempt.instant, 0) <= from || manual.has(attempt.runId)) continue
-            if (maybeManual(history, story, attempt.instant) || redriven(story, 0, attempt.startedAt))
+            if (
+              maybeManual(history, taskLog, attempt.instant) ||
+              mayBeRedriven(taskLog, 0, attempt.startedAt)
+            )
               continue
           }
           fail(

@@ -3,18 +3,18 @@
  * policy. Tasks that are not due yet must still be listed, and finished tasks must not.
  */
 
-import type { Attempt, History, Story } from '../history.ts'
+import type { Attempt, History, TaskLog } from '../history.ts'
 import type { Checker } from './checker.ts'
-import { mayReplace, redriven, runsOf, seconds, type Version, versionsOf } from './story.ts'
+import { mayBeRedriven, mayReplace, runsOf, seconds, type Version, versionsOf } from './story.ts'
 
 /** Tasks that become due within this time of the simulation's end need not have finished. */
-export const TAIL_MS = 25_000
+export const END_MARGIN_MS = 25_000
 /** Time that the node may take to recover from a fault. */
-export const CALM_MS = 3000
+export const RECOVERY_MS = 3000
 /** A handler with more queued runs than this at the end is overloaded, so its low-priority runs may starve. */
-const BUSY_RUNS = 10
+const OVERLOAD_THRESHOLD = 10
 /** A run may be discarded if its task is replaced or cancelled within this time after the run became due. */
-export const UNDECIDED_MS = 40_000
+export const DISCARD_WINDOW_MS = 40_000
 /** All runs that were due at a crash start within this time (docs/guides/dead-letters.md). */
 const QUARANTINE_MS = 63_000
 
@@ -22,22 +22,22 @@ export const completion: Checker = {
   name: 'completion',
   check(history, fail) {
     const listed = new Map(history.listed.map(task => [task.id, task]))
-    for (const story of history.stories.values()) {
-      if (story.loose) continue
-      if (story.parent !== undefined) {
-        checkFollowUp(history, story, fail)
+    for (const taskLog of history.stories.values()) {
+      if (taskLog.hasConcurrentCalls) continue
+      if (taskLog.parent !== undefined) {
+        checkFollowUp(history, taskLog, fail)
         continue
       }
-      const { versions, isWhole } = versionsOf(story)
+      const { versions, isWhole } = versionsOf(taskLog)
       for (const version of versions)
-        if (version.spec.schedule.kind === 'at') checkOneShot(history, story, version, listed, fail)
+        if (version.spec.schedule.kind === 'at') checkOneShot(history, taskLog, version, listed, fail)
       const last = versions.at(-1)
       if (last === undefined || !isWhole) continue
-      const task = listed.get(story.id)
-      if (last.endedBy?.method === 'cancel' && task !== undefined && !mayStayDead(story)) {
-        fail(`${story.id} was cancelled, and is listed as ${task.state}`)
+      const task = listed.get(taskLog.id)
+      if (last.endedBy?.method === 'cancel' && task !== undefined && !mayStayDead(taskLog)) {
+        fail(`${taskLog.id} was cancelled, and is listed as ${task.state}`)
       }
-      checkListed(history, story, last, listed, fail)
+      checkListed(history, taskLog, last, listed, fail)
     }
   },
 }
@@ -46,10 +46,10 @@ export const completion: Checker = {
  * Returns the runs of an occurrence in any task generation, including runs shifted by a few ms to avoid an ID
  * collision.
  */
-export function runsAt(story: Story, instant: number): Attempt[][] {
-  return [...runsOf(story).values()].filter(([first]) => {
+export function runsAt(taskLog: TaskLog, instant: number): Attempt[][] {
+  return [...runsOf(taskLog).values()].filter(([first]) => {
     const at = (first as Attempt).instant
-    return at >= instant && at <= instant + (story.ops.length > 1 ? 3 : 0)
+    return at >= instant && at <= instant + (taskLog.ops.length > 1 ? 3 : 0)
   })
 }
 
@@ -61,9 +61,9 @@ function hasCompleted(attempt: Attempt): boolean {
 /**
  * Returns the reason why the run's outcome is acceptable, or undefined if the run should have completed and did not.
  */
-export function excuse(
+export function exemptionFor(
   history: History,
-  story: Story,
+  taskLog: TaskLog,
   attempts: readonly Attempt[],
   version: Version,
   due: number,
@@ -74,7 +74,7 @@ export function excuse(
   if (attempts.length > 0 && policy.guarantee === 'at-most-once') return 'started'
   if (
     policy.guarantee === 'at-most-once' &&
-    history.lostBetween(due - 5000, history.calmFrom(due, CALM_MS) + UNDECIDED_MS)
+    history.lostBetween(due - 5000, history.faultFreeFrom(due, RECOVERY_MS) + DISCARD_WINDOW_MS)
   )
     return 'claimed, and lost'
   if (attempts.some(each => each.end === 'fatal')) return 'fatal'
@@ -86,32 +86,33 @@ export function excuse(
   if (max >= policy.retry.max && attempts.length > 0) return 'out of attempts'
   // Attempts that were lost before they reached a handler also count towards `retry.max`.
   const from = attempts.at(-1)?.startedAt ?? due
-  const lost = history.lossesBetween(from, from + UNDECIDED_MS)
+  const lost = history.lossesBetween(from, from + DISCARD_WINDOW_MS)
   if (lost > 0 && policy.retry.max > 1 && max + lost >= policy.retry.max)
     return 'out of attempts, the last of which no handler saw'
-  if (story.ends.some(end => end.state === 'failed' && attempts[0]?.runId === end.runId)) return 'failed'
-  if (redriven(story, due, history.endedAt)) return 'driven by hand'
-  if (history.waitingAtEnd(version.spec.name) > BUSY_RUNS) return 'its handler has more to do than it can'
+  if (taskLog.ends.some(end => end.state === 'failed' && attempts[0]?.runId === end.runId)) return 'failed'
+  if (mayBeRedriven(taskLog, due, history.endedAt)) return 'driven by hand'
+  if (history.waitingAtEnd(version.spec.name) > OVERLOAD_THRESHOLD)
+    return 'its handler has more to do than it can'
   if (attempts.length === 0 && history.queueIsShort && policy.misfire.kind === 'skip') {
-    if (story.missed > 0 || story.ends.some(end => end.state === 'missed')) return 'found no room in time'
+    if (taskLog.missed > 0 || taskLog.ends.some(end => end.state === 'missed')) return 'found no room in time'
   }
   return undefined
 }
 
 /** Whether the overlap policy may have skipped or cancelled this run because another run was unfinished. */
-export function overlapExcuses(
+export function isExemptByOverlap(
   history: History,
-  story: Story,
+  taskLog: TaskLog,
   version: Version,
   each: { readonly instant: number; readonly due: number; readonly handled: number },
   attempts: readonly Attempt[],
 ): boolean {
   const { overlap } = version.spec.policy
   if (overlap === 'allow') return false
-  const others = [...runsOf(story).values()].filter(other => !attempts.includes(other[0] as Attempt))
+  const others = [...runsOf(taskLog).values()].filter(other => !attempts.includes(other[0] as Attempt))
   if (overlap === 'cancel-old') {
     const runId = new RegExp(`@${each.instant}$`)
-    if (story.ends.some(end => end.state === 'cancelled' && runId.test(end.runId))) return true
+    if (taskLog.ends.some(end => end.state === 'cancelled' && runId.test(end.runId))) return true
     const last = attempts.at(-1)
     const until =
       last === undefined ? each.handled + 2000 : (last.abortedAt ?? last.endedAt ?? Number.POSITIVE_INFINITY)
@@ -131,7 +132,7 @@ export function overlapExcuses(
 
 function checkOneShot(
   history: History,
-  story: Story,
+  taskLog: TaskLog,
   version: Version,
   listed: ReadonlyMap<string, { readonly state: string }>,
   fail: (text: string) => void,
@@ -139,75 +140,76 @@ function checkOneShot(
   const { schedule, policy } = version.spec
   if (schedule.kind !== 'at') return
   // The clock may have been set back while the call was in flight.
-  const from = history.disturbed(version.sentAt, version.ackAt, 'clock-jump') ? version.ackAt : version.sentAt
+  const from = history.hadFault(version.sentAt, version.ackAt, 'clock-jump') ? version.ackAt : version.sentAt
   const due = Math.max(history.reachedAt(schedule.at, from), from)
-  if (due > history.endedAt - TAIL_MS) return
-  const handled = history.calmFrom(Math.max(due, version.ackAt), CALM_MS)
+  if (due > history.endedAt - END_MARGIN_MS) return
+  const handled = history.faultFreeFrom(Math.max(due, version.ackAt), RECOVERY_MS)
   const endsAt = version.endedBy === undefined ? Number.POSITIVE_INFINITY : version.endedBy.sentAt
-  if (endsAt < handled + UNDECIDED_MS) return
+  if (endsAt < handled + DISCARD_WINDOW_MS) return
   const pause = version.pauses.at(-1)
   if (pause?.to === Number.POSITIVE_INFINITY) return
-  const resumed = pause === undefined ? handled : Math.max(handled, history.calmFrom(pause.to, CALM_MS))
-  if (resumed > history.endedAt - TAIL_MS || resumed + UNDECIDED_MS > endsAt) return
+  const resumed =
+    pause === undefined ? handled : Math.max(handled, history.faultFreeFrom(pause.to, RECOVERY_MS))
+  if (resumed > history.endedAt - END_MARGIN_MS || resumed + DISCARD_WINDOW_MS > endsAt) return
   // After a crash, due runs start one at a time. The task may have been replaced before its turn.
   const hasCrashed = history.boots.some(
     ({ startedAt }, i) =>
       i > 0 && startedAt >= due && startedAt <= handled && history.boots[i - 1]?.how !== 'stopped',
   )
   if (hasCrashed && endsAt < handled + QUARANTINE_MS) return
-  const attempts = runsAt(story, schedule.at).flat()
+  const attempts = runsAt(taskLog, schedule.at).flat()
   // If the replaced schedule had already reached a later time, the run is moved just past that time. Match it by
   // payload.
   if (mayReplace(version))
-    attempts.push(...story.attempts.filter(each => each.version?.spec?.payload === version.spec.payload))
+    attempts.push(...taskLog.attempts.filter(each => each.version?.spec?.payload === version.spec.payload))
   const late = history.wallAt(resumed) - schedule.at
-  if (attempts.length === 0 && policy.misfire.kind === 'skip' && late > policy.misfire.afterMs - CALM_MS)
+  if (attempts.length === 0 && policy.misfire.kind === 'skip' && late > policy.misfire.afterMs - RECOVERY_MS)
     return
   // A clock jump can make the run late enough to be skipped.
   if (
     attempts.length === 0 &&
     policy.misfire.kind === 'skip' &&
-    history.disturbed(version.sentAt, resumed + 1000, 'clock-jump')
+    history.hadFault(version.sentAt, resumed + 1000, 'clock-jump')
   )
     return
-  const why = excuse(history, story, attempts, version, due)
+  const why = exemptionFor(history, taskLog, attempts, version, due)
   if (
     why !== undefined ||
-    overlapExcuses(history, story, version, { instant: schedule.at, due, handled }, attempts)
+    isExemptByOverlap(history, taskLog, version, { instant: schedule.at, due, handled }, attempts)
   )
     return
   // A run can exhaust its attempts without reaching a handler, if every attempt is lost in transit.
-  if (listed.get(story.id)?.state === 'dead' && history.lostBetween(version.sentAt, history.endedAt)) return
+  if (listed.get(taskLog.id)?.state === 'dead' && history.lostBetween(version.sentAt, history.endedAt)) return
   fail(
-    `${story.id} was acknowledged at ${seconds(version.ackAt)}, due at ${seconds(due)}, and has not completed: ${told(attempts)}`,
+    `${taskLog.id} was acknowledged at ${seconds(version.ackAt)}, due at ${seconds(due)}, and has not completed: ${describeAttempts(attempts)}`,
   )
 }
 
 /** Checks that future and recurring tasks are listed, and that completed tasks are not. */
 function checkListed(
   history: History,
-  story: Story,
+  taskLog: TaskLog,
   version: Version,
   listed: ReadonlyMap<string, { readonly state: string; readonly nextAt: number | null }>,
   fail: (text: string) => void,
 ): void {
   const { schedule } = version.spec
-  if (version.endedBy !== undefined || story.ops.at(-1)?.method === 'cancel') return
-  const task = listed.get(story.id)
+  if (version.endedBy !== undefined || taskLog.ops.at(-1)?.method === 'cancel') return
+  const task = listed.get(taskLog.id)
   if (schedule.kind === 'at') {
     const due = history.reachedAt(schedule.at, version.sentAt)
     const paused = version.pauses.at(-1)?.to === Number.POSITIVE_INFINITY
     if (due > history.endedAt + 5000) {
-      if (task === undefined) fail(`${story.id} is due at ${schedule.at}, and is not listed`)
+      if (task === undefined) fail(`${taskLog.id} is due at ${schedule.at}, and is not listed`)
       else if (task.nextAt !== schedule.at)
-        fail(`${story.id} is due at ${schedule.at}, and is listed for ${task.nextAt}`)
+        fail(`${taskLog.id} is due at ${schedule.at}, and is listed for ${task.nextAt}`)
       return
     }
-    if (paused || story.ops.length > 1) return
-    if (task !== undefined && task.state === 'scheduled' && due < history.endedAt - TAIL_MS) {
-      fail(`${story.id} was due at ${seconds(due)}, and is still listed as scheduled`)
+    if (paused || taskLog.ops.length > 1) return
+    if (task !== undefined && task.state === 'scheduled' && due < history.endedAt - END_MARGIN_MS) {
+      fail(`${taskLog.id} was due at ${seconds(due)}, and is still listed as scheduled`)
     }
-    const completed = story.attempts.some(
+    const completed = taskLog.attempts.some(
       each => hasCompleted(each) && (each.endedAt as number) < history.endedAt - 5000,
     )
     if (
@@ -217,41 +219,43 @@ function checkListed(
       task.state !== 'dead' &&
       !history.lostBetween(version.sentAt, history.endedAt)
     ) {
-      fail(`${story.id} has completed, and is listed as ${task.state}`)
+      fail(`${taskLog.id} has completed, and is listed as ${task.state}`)
     }
     return
   }
   const ends = schedule.max !== undefined || schedule.end !== undefined
-  if (!ends && task === undefined) fail(`${story.id} recurs, and is not listed`)
+  if (!ends && task === undefined) fail(`${taskLog.id} recurs, and is not listed`)
 }
 
 /** Checks that the follow-ups of completed runs have run, and that no other follow-ups have. */
-function checkFollowUp(history: History, story: Story, fail: (text: string) => void): void {
-  const { parent } = story
+function checkFollowUp(history: History, taskLog: TaskLog, fail: (text: string) => void): void {
+  const { parent } = taskLog
   if (parent === undefined) return
-  const makers = parent.attempts.filter(hasCompleted)
-  const told = history.stories.get((parent.attempts[0] as Attempt).story.id)
+  const completedParents = parent.attempts.filter(hasCompleted)
+  const parentLog = history.stories.get((parent.attempts[0] as Attempt).story.id)
   // Match the attempt number, because another attempt may have used a definition without follow-ups.
-  const accepted = told?.ends.find(
+  const accepted = parentLog?.ends.find(
     ({ runId, state, attempt }) =>
-      runId === parent.runId && state === 'completed' && makers.some(each => each.attempt === attempt),
+      runId === parent.runId &&
+      state === 'completed' &&
+      completedParents.some(each => each.attempt === attempt),
   )
-  const done = story.attempts.some(hasCompleted)
-  if (story.attempts.length > 0 && makers.length === 0)
-    fail(`${story.id} was started, and no run asked for it`)
-  if (accepted !== undefined && accepted.at < history.endedAt - TAIL_MS && !done) {
+  const done = taskLog.attempts.some(hasCompleted)
+  if (taskLog.attempts.length > 0 && completedParents.length === 0)
+    fail(`${taskLog.id} was started, and no run asked for it`)
+  if (accepted !== undefined && accepted.at < history.endedAt - END_MARGIN_MS && !done) {
     fail(
-      `${story.id} was asked for by a run that was reported completed at ${seconds(accepted.at)}, and has not completed`,
+      `${taskLog.id} was asked for by a run that was reported completed at ${seconds(accepted.at)}, and has not completed`,
     )
   }
 }
 
 /** A dead task may stay listed for a while after a cancel call. */
-function mayStayDead(story: Story): boolean {
-  return story.ops.at(-1)?.answer?.cancelled === false
+function mayStayDead(taskLog: TaskLog): boolean {
+  return taskLog.ops.at(-1)?.answer?.cancelled === false
 }
 
-export function told(attempts: readonly Attempt[]): string {
+export function describeAttempts(attempts: readonly Attempt[]): string {
   if (attempts.length === 0) return 'it never started'
   return attempts
     .map(each => `${each.attempt} at ${seconds(each.startedAt)} ${each.end ?? 'runs'}`)

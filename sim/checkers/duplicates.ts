@@ -3,30 +3,30 @@
  * worker, or a manual retry. A run must not start after it was reported as finished.
  */
 
-import type { Attempt, History, Story } from '../history.ts'
+import type { Attempt, History, TaskLog } from '../history.ts'
 import type { Checker } from './checker.ts'
-import { redriven, runsOf, seconds, specOf, UNDER_WAY_MS } from './story.ts'
+import { IN_FLIGHT_MS, mayBeRedriven, runsOf, seconds, specOf } from './story.ts'
 
 export const duplicates: Checker = {
   name: 'duplicates',
   check(history, fail) {
-    for (const story of history.stories.values()) {
-      for (const [runId, attempts] of runsOf(story)) {
+    for (const taskLog of history.stories.values()) {
+      for (const [runId, attempts] of runsOf(taskLog)) {
         for (const [i, attempt] of attempts.entries()) {
-          if (i > 0) checkAgain(history, story, attempts[i - 1] as Attempt, attempt, fail)
-          checkAfterEnd(story, attempt, fail)
+          if (i > 0) checkRestart(history, taskLog, attempts[i - 1] as Attempt, attempt, fail)
+          checkAfterEnd(taskLog, attempt, fail)
         }
         if (attempts.length > 1) history.count('runs with several attempts')
         if (attempts.filter(each => each.end === 'completed').length > 1) history.count(`completed twice`)
-        checkBudget(history, story, runId, attempts, fail)
+        checkBudget(history, taskLog, runId, attempts, fail)
       }
     }
   },
 }
 
-function checkAgain(
+function checkRestart(
   history: History,
-  story: Story,
+  taskLog: TaskLog,
   before: Attempt,
   attempt: Attempt,
   fail: (text: string) => void,
@@ -37,21 +37,21 @@ function checkAgain(
   if (failed && (before.endedAt as number) <= startedAt) return
   const timeoutMs = spec?.policy.timeoutMs ?? 0
   if (timeoutMs > 0 && startedAt >= before.startedAt + timeoutMs - 2) return
-  if (history.lostBetween(before.receivedAt - UNDER_WAY_MS, startedAt)) return
-  if (before.end === 'failed' || redriven(story, before.startedAt, startedAt)) return
+  if (history.lostBetween(before.receivedAt - IN_FLIGHT_MS, startedAt)) return
+  if (before.end === 'failed' || mayBeRedriven(taskLog, before.startedAt, startedAt)) return
   const how = before.end ?? 'still running'
   fail(
     `${attempt.runId} was started again at ${seconds(startedAt)}; the attempt of ${seconds(before.startedAt)} is ${how}, and nothing was lost`,
   )
 }
 
-function checkAfterEnd(story: Story, attempt: Attempt, fail: (text: string) => void): void {
-  for (const end of story.ends) {
-    if (end.runId !== attempt.runId || end.at + UNDER_WAY_MS >= attempt.startedAt) continue
+function checkAfterEnd(taskLog: TaskLog, attempt: Attempt, fail: (text: string) => void): void {
+  for (const end of taskLog.ends) {
+    if (end.runId !== attempt.runId || end.at + IN_FLIGHT_MS >= attempt.startedAt) continue
     // Concurrent calls can replace a one-off task twice, and so restore an occurrence that was cancelled.
-    if (end.state === 'cancelled' && story.loose) continue
+    if (end.state === 'cancelled' && taskLog.hasConcurrentCalls) continue
     if (end.state === 'failed' || end.state === 'unknown') {
-      if (redriven(story, end.at - 60_000, attempt.startedAt)) continue
+      if (mayBeRedriven(taskLog, end.at - 60_000, attempt.startedAt)) continue
     }
     return fail(
       `${attempt.runId} was started at ${seconds(attempt.startedAt)}, though it was reported ${end.state} at ${seconds(end.at)}`,
@@ -62,15 +62,15 @@ function checkAfterEnd(story: Story, attempt: Attempt, fail: (text: string) => v
 /** Checks that a run stays within its retry limit, unless a crash lost some of its attempts. */
 function checkBudget(
   history: History,
-  story: Story,
+  taskLog: TaskLog,
   runId: string,
   attempts: readonly Attempt[],
   fail: (text: string) => void,
 ): void {
   const first = attempts[0] as Attempt
   const spec = specOf(first)
-  if (spec === undefined || story.loose || spec.policy.guarantee !== 'at-least-once') return
-  if (story.ops.some(op => op.method === 'retry') || attempts.some(each => specOf(each) !== spec)) return
+  if (spec === undefined || taskLog.hasConcurrentCalls || spec.policy.guarantee !== 'at-least-once') return
+  if (taskLog.ops.some(op => op.method === 'retry') || attempts.some(each => specOf(each) !== spec)) return
   const counted = attempts.filter(each => each.end === 'failed' && each.abortReason !== 'disconnected')
   const last = attempts.at(-1) as Attempt
   if (history.lostBetween(first.startedAt, last.startedAt)) return

@@ -7,7 +7,7 @@ import { corrupt } from './corrupt.ts'
 import { duplicates } from './duplicates.ts'
 import { keys } from './keys.ts'
 import { limits } from './limits.ts'
-import { owed } from './owed.ts'
+import { pendingRetries } from './owed.ts'
 import { recurrence } from './recurrence.ts'
 import { strict } from './strict.ts'
 import { timeliness } from './timeliness.ts'
@@ -19,7 +19,7 @@ export const CHECKERS: readonly Checker[] = [
   cancel,
   duplicates,
   recurrence,
-  owed,
+  pendingRetries,
   keys,
   timeliness,
   limits,

@@ -12,10 +12,10 @@ export const keys: Checker = {
   name: 'keys',
   check(history, fail) {
     if (history.offsets.length > 1) return // A clock jump changes when keys expire.
-    for (const story of history.stories.values()) {
-      if (!story.id.startsWith('key-')) continue
+    for (const taskLog of history.stories.values()) {
+      if (!taskLog.id.startsWith('key-')) continue
       let before: readonly Attempt[] | undefined
-      for (const [runId, attempts] of runsOf(story)) {
+      for (const [runId, attempts] of runsOf(taskLog)) {
         const payloads = new Set(attempts.map(each => each.version?.spec?.payload))
         if (payloads.size > 1) fail(`${runId} was started with ${payloads.size} payloads`)
         const first = attempts[0] as Attempt

@@ -4,17 +4,25 @@
  */
 
 import type { Schedule } from '../../src/model/task/schedule/schedule.ts'
-import type { Attempt, History, Story } from '../history.ts'
-import { instantsOf } from './calendar.ts'
+import type { Attempt, History, TaskLog } from '../history.ts'
+import { expectedOccurrences } from './calendar.ts'
 import type { Checker } from './checker.ts'
-import { CALM_MS, excuse, overlapExcuses, runsAt, TAIL_MS, told, UNDECIDED_MS } from './completion.ts'
+import {
+  DISCARD_WINDOW_MS,
+  describeAttempts,
+  END_MARGIN_MS,
+  exemptionFor,
+  isExemptByOverlap,
+  RECOVERY_MS,
+  runsAt,
+} from './completion.ts'
 import {
   manualRuns,
   maybeManual,
   mayReplace,
+  poisonedAt,
   runsOf,
   seconds,
-  setAsideAt,
   type Version,
   versionsOf,
 } from './story.ts'
@@ -22,25 +30,25 @@ import {
 export const recurrence: Checker = {
   name: 'recurrence',
   check(history, fail) {
-    for (const story of history.stories.values()) {
-      if (story.loose || story.parent !== undefined) continue
-      const { versions } = versionsOf(story)
-      checkInvented(history, story, fail)
+    for (const taskLog of history.stories.values()) {
+      if (taskLog.hasConcurrentCalls || taskLog.parent !== undefined) continue
+      const { versions } = versionsOf(taskLog)
+      checkNoExtraRuns(history, taskLog, fail)
       for (const version of versions) {
         const { schedule } = version.spec
         if (schedule.kind === 'at') continue
         if (schedule.kind === 'every' && schedule.from === 'completion')
-          checkChain(history, story, version, fail)
-        else checkCalendar(history, story, version, fail)
+          checkChain(history, taskLog, version, fail)
+        else checkCalendar(history, taskLog, version, fail)
       }
     }
   },
 }
 
 /** Checks that every scheduled run is an occurrence of one of the task's schedules. */
-function checkInvented(history: History, story: Story, fail: (text: string) => void): void {
-  const manual = manualRuns(story)
-  const specs = story.ops.flatMap(op => (op.spec === undefined ? [] : [{ ...op.spec, op }]))
+function checkNoExtraRuns(history: History, taskLog: TaskLog, fail: (text: string) => void): void {
+  const manual = manualRuns(taskLog)
+  const specs = taskLog.ops.flatMap(op => (op.spec === undefined ? [] : [{ ...op.spec, op }]))
   const upTo = history.highestWall(history.endedAt) + 5000
   const calendars = specs.map(
     ({ schedule, madeAtWall, op: { outcome, sentAt, ackAt = history.endedAt } }) => {
@@ -48,13 +56,13 @@ function checkInvented(history: History, story: Story, fail: (text: string) => v
       if (schedule.kind === 'every' && schedule.from === 'completion') return undefined
       // A replacement schedule starts at the caller's time, or at the node's time if the node's clock was set back.
       const actedAtWall = outcome === 'created' ? madeAtWall : history.lowestWall(sentAt, ackAt)
-      return new Set(instantsOf(schedule, Math.min(madeAtWall, actedAtWall), upTo))
+      return new Set(expectedOccurrences(schedule, Math.min(madeAtWall, actedAtWall), upTo))
     },
   )
   if (calendars.includes(undefined)) return
-  for (const [runId, [attempt]] of runsOf(story)) {
+  for (const [runId, [attempt]] of runsOf(taskLog)) {
     const { instant } = attempt as Attempt
-    if (manual.has(runId) || maybeManual(history, story, instant)) continue
+    if (manual.has(runId) || maybeManual(history, taskLog, instant)) continue
     const moved = specs.length > 1 ? 3 : 0
     const known = calendars.some(calendar =>
       Array.from({ length: moved + 1 }, (_, i) => i).some(i => calendar?.has(instant - i)),
@@ -65,23 +73,28 @@ function checkInvented(history: History, story: Story, fail: (text: string) => v
 }
 
 /** Checks a `from: 'completion'` schedule. Its runs must be at least one interval apart, and must not stop. */
-function checkChain(history: History, story: Story, version: Version, fail: (text: string) => void): void {
+function checkChain(
+  history: History,
+  taskLog: TaskLog,
+  version: Version,
+  fail: (text: string) => void,
+): void {
   const { schedule, policy } = version.spec
   if (schedule.kind !== 'every') return
-  const manual = manualRuns(story)
+  const manual = manualRuns(taskLog)
   const until = version.endedBy?.sentAt ?? Number.POSITIVE_INFINITY
-  const seen = [...runsOf(story).values()]
+  const seen = [...runsOf(taskLog).values()]
     .map(attempts => attempts[0] as Attempt)
     .filter(
       each =>
         each.startedAt >= version.sentAt &&
         each.startedAt < until &&
         !manual.has(each.runId) &&
-        !maybeManual(history, story, each.instant),
+        !maybeManual(history, taskLog, each.instant),
     )
   // The new definition also runs occurrences that were already due under the previous one. Exclude those.
   const reachedAt = mayReplace(version) ? history.wallAt(version.ackAt) : Number.NEGATIVE_INFINITY
-  const ofVersion = seen.filter(each => isOf(each, version) && each.instant > reachedAt)
+  const ofVersion = seen.filter(each => belongsToVersion(each, version) && each.instant > reachedAt)
   for (const [i, attempt] of ofVersion.entries()) {
     const before = ofVersion[i - 1]
     if (
@@ -97,32 +110,32 @@ function checkChain(history: History, story: Story, version: Version, fail: (tex
     bounded ||
     version.endedBy !== undefined ||
     version.pauses.length > 0 ||
-    story.ops.some(op => op.unknown) ||
-    setAsideAt(history, story) < history.endedAt
+    taskLog.ops.some(op => op.unknown) ||
+    poisonedAt(history, taskLog) < history.endedAt
   )
     return
-  const last = story.attempts.findLast(each => isOf(each, version))
+  const last = taskLog.attempts.findLast(each => belongsToVersion(each, version))
   const startsAt = Math.max(version.ackAt, history.reachedAt(schedule.start ?? 0, 0))
   const quietFrom = Math.max(startsAt, last?.startedAt ?? 0)
-  const allowed = schedule.everyMs + TAIL_MS + CALM_MS
-  const calm = history.calmFrom(quietFrom, CALM_MS)
+  const allowed = schedule.everyMs + END_MARGIN_MS + RECOVERY_MS
+  const calm = history.faultFreeFrom(quietFrom, RECOVERY_MS)
   if (
     policy.guarantee === 'at-least-once' &&
     history.endedAt - calm > allowed &&
     history.endedAt - history.healedAt > allowed
   ) {
     fail(
-      `${story.id} has not run since ${seconds(quietFrom)}, its interval is ${schedule.everyMs} ms from completion`,
+      `${taskLog.id} has not run since ${seconds(quietFrom)}, its interval is ${schedule.everyMs} ms from completion`,
     )
   }
 }
 
 /** Compares payloads instead of calls, because a later call may have sent the same definition. */
-function isOf(attempt: Attempt, version: Version): boolean {
+function belongsToVersion(attempt: Attempt, version: Version): boolean {
   return attempt.version?.spec?.payload === version.spec.payload
 }
 
-interface Due {
+interface DueOccurrence {
   readonly instant: number
   readonly due: number
   /** The time by which the node must have processed the occurrence. */
@@ -130,57 +143,62 @@ interface Due {
   readonly late: boolean
 }
 
-function checkCalendar(history: History, story: Story, version: Version, fail: (text: string) => void): void {
+function checkCalendar(
+  history: History,
+  taskLog: TaskLog,
+  version: Version,
+  fail: (text: string) => void,
+): void {
   const { schedule, policy, madeAtWall } = version.spec
   if (schedule.kind === 'at') return
   const upTo = history.highestWall(history.endedAt)
-  const instants = instantsOf(schedule, madeAtWall, upTo)
-  checkCount(history, story, version, fail)
+  const instants = expectedOccurrences(schedule, madeAtWall, upTo)
+  checkCount(history, taskLog, version, fail)
   // Runs of earlier definitions also count towards `max`, and the checker cannot know how many were stored.
-  const isFirst = story.ops.find(({ method }) => method === 'schedule') === version.op
+  const isFirst = taskLog.ops.find(({ method }) => method === 'schedule') === version.op
   if (schedule.max !== undefined && !(isFirst && version.op.sendCount === 1)) return
   const endsAt = Math.min(
     version.endedBy?.sentAt ?? Number.POSITIVE_INFINITY,
-    history.endedAt - TAIL_MS,
-    setAsideAt(history, story),
+    history.endedAt - END_MARGIN_MS,
+    poisonedAt(history, taskLog),
   )
-  const margin = version.endedBy === undefined ? 0 : UNDECIDED_MS
+  const margin = version.endedBy === undefined ? 0 : DISCARD_WINDOW_MS
   let missedSome = false
-  const earlier = story.attempts.filter(each => each.startedAt < version.ackAt + 1000)
+  const earlier = taskLog.attempts.filter(each => each.startedAt < version.ackAt + 1000)
   // After the clock is set back, occurrences that had already passed under the same schedule do not repeat.
-  const shown = history.highestWall(version.ackAt, goesOnSince(story, version))
+  const shown = history.highestWall(version.ackAt, scheduleUnchangedSince(taskLog, version))
   const reached = Math.max(shown, ...earlier.map(each => each.instant))
-  const batches = new Map<number, Due[]>()
+  const batches = new Map<number, DueOccurrence[]>()
   for (const [i, instant] of instants.entries()) {
     if (schedule.max !== undefined && (i >= schedule.max || missedSome)) break
     const due = Math.max(history.reachedAt(instant, version.sentAt), version.sentAt)
-    const handled = history.calmFrom(Math.max(due, version.ackAt), CALM_MS)
+    const handled = history.faultFreeFrom(Math.max(due, version.ackAt), RECOVERY_MS)
     if (handled + margin >= endsAt) break
     // A replacement schedule starts after the last occurrence that the previous schedule reached.
     if (mayReplace(version) && (due < version.ackAt || instant <= reached)) {
       missedSome = true
       continue
     }
-    const isPaused = version.pauses.some(({ from, to }) => due >= from - 2000 && due <= to + CALM_MS)
-    const held = version.pauses.some(({ from, to }) => handled >= from - 2000 && handled <= to + CALM_MS)
+    const isPaused = version.pauses.some(({ from, to }) => due >= from - 2000 && due <= to + RECOVERY_MS)
+    const held = version.pauses.some(({ from, to }) => handled >= from - 2000 && handled <= to + RECOVERY_MS)
     if (isPaused || held) {
       missedSome = true
       continue
     }
     const late =
-      history.wallAt(handled) - instant > policy.misfire.afterMs - CALM_MS ||
-      history.disturbed(due - 2000, handled, 'clock-jump')
+      history.wallAt(handled) - instant > policy.misfire.afterMs - RECOVERY_MS ||
+      history.hadFault(due - 2000, handled, 'clock-jump')
     if (late) missedSome = true
     const batch = batches.get(handled)
     const each = { instant, due, handled, late }
     if (batch === undefined) batches.set(handled, [each])
     else batch.push(each)
   }
-  for (const batch of batches.values()) checkBatch(history, story, version, batch, fail)
+  for (const batch of batches.values()) checkBatch(history, taskLog, version, batch, fail)
 }
 
 /** Returns the time since which the task has had this version's schedule, ignoring `max` and `end`. */
-function goesOnSince({ ops }: Story, { op, spec, sentAt }: Version): number {
+function scheduleUnchangedSince({ ops }: TaskLog, { op, spec, sentAt }: Version): number {
   const patternOf = (schedule: Schedule): string =>
     JSON.stringify({ ...schedule, max: undefined, end: undefined })
   let since = sentAt
@@ -199,13 +217,13 @@ function goesOnSince({ ops }: Story, { op, spec, sentAt }: Version): number {
  */
 function checkBatch(
   history: History,
-  story: Story,
+  taskLog: TaskLog,
   version: Version,
-  batch: readonly Due[],
+  batch: readonly DueOccurrence[],
   fail: (text: string) => void,
 ): void {
   const { policy, schedule } = version.spec
-  const jumped = batch.some(({ due, handled }) => history.disturbed(due - 2000, handled, 'clock-jump'))
+  const jumped = batch.some(({ due, handled }) => history.hadFault(due - 2000, handled, 'clock-jump'))
   if (batch.length > 1 || batch.some(each => each.late)) {
     if (
       policy.misfire.kind === 'skip' ||
@@ -216,40 +234,45 @@ function checkBatch(
     )
       return
     if (version.pauses.length > 0) return
-    const some = batch.some(({ instant }) => runsAt(story, instant).length > 0)
-    const { instant, handled } = batch.at(-1) as Due
+    const some = batch.some(({ instant }) => runsAt(taskLog, instant).length > 0)
+    const { instant, handled } = batch.at(-1) as DueOccurrence
     if (!some)
       fail(
-        `${story.id} missed ${batch.length} instants up to ${instant}, handled at ${seconds(handled)} at the latest, and caught none up`,
+        `${taskLog.id} missed ${batch.length} instants up to ${instant}, handled at ${seconds(handled)} at the latest, and caught none up`,
       )
     return
   }
   // A run that waited too long for space in the queue counts as a misfire.
-  if (history.queueIsShort && story.missed > 0) return
+  if (history.queueIsShort && taskLog.missed > 0) return
   for (const each of batch) {
-    const attempts = runsAt(story, each.instant).flat()
-    const why = excuse(history, story, attempts, version, each.due)
-    if (why !== undefined || overlapExcuses(history, story, version, each, attempts)) continue
+    const attempts = runsAt(taskLog, each.instant).flat()
+    const why = exemptionFor(history, taskLog, attempts, version, each.due)
+    if (why !== undefined || isExemptByOverlap(history, taskLog, version, each, attempts)) continue
     fail(
-      `${story.id}@${each.instant} was due at ${seconds(each.due)}, and has not completed: ${told(attempts)}; its schedule is ${JSON.stringify(version.spec.schedule)}`,
+      `${taskLog.id}@${each.instant} was due at ${seconds(each.due)}, and has not completed: ${describeAttempts(attempts)}; its schedule is ${JSON.stringify(version.spec.schedule)}`,
     )
   }
 }
 
 /** Checks that the task ran at most `max` occurrences. */
-function checkCount(history: History, story: Story, version: Version, fail: (text: string) => void): void {
+function checkCount(
+  history: History,
+  taskLog: TaskLog,
+  version: Version,
+  fail: (text: string) => void,
+): void {
   const { schedule } = version.spec
   if (schedule.kind === 'at' || schedule.max === undefined) return
-  if (story.ops.filter(op => op.spec?.payload === version.spec.payload).length > 1) return
-  const manual = manualRuns(story)
+  if (taskLog.ops.filter(op => op.spec?.payload === version.spec.payload).length > 1) return
+  const manual = manualRuns(taskLog)
   const runs = new Set(
-    story.attempts
+    taskLog.attempts
       .filter(
         each =>
           each.instant > version.spec.madeAtWall &&
-          isOf(each, version) &&
+          belongsToVersion(each, version) &&
           !manual.has(each.runId) &&
-          !maybeManual(history, story, each.instant),
+          !maybeManual(history, taskLog, each.instant),
       )
       .map(each => each.runId),
   )
@@ -257,7 +280,7 @@ function checkCount(history: History, story: Story, version: Version, fail: (tex
   const until = version.endedBy?.ackAt ?? history.endedAt
   const lost = history.lossesBetween(version.sentAt, until)
   // The run count could not be stored while the disk was full.
-  if (lost > 0 && history.disturbed(version.sentAt, until, 'disk-full')) return
+  if (lost > 0 && history.hadFault(version.sentAt, until, 'disk-full')) return
   if (runs.size > schedule.max + lost)
-    fail(`${story.id} has ${runs.size} occurrences, its max is ${schedule.max}`)
+    fail(`${taskLog.id} has ${runs.size} occurrences, its max is ${schedule.max}`)
 }

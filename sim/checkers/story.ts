@@ -1,12 +1,12 @@
 /** Helpers for checkers that reconstruct a task's definitions, pauses and runs from its recorded calls and attempts. */
 
 import { LATENCY_MS_MAX } from '../channel.ts'
-import type { Attempt, History, Op, Spec, Story } from '../history.ts'
+import type { Attempt, History, Op, Spec, TaskLog } from '../history.ts'
 
 /**
  * A run that was already dispatched can reach its handler up to this long after a response or event reaches the client.
  */
-export const UNDER_WAY_MS = 2 * LATENCY_MS_MAX + 1
+export const IN_FLIGHT_MS = 2 * LATENCY_MS_MAX + 1
 
 /** One definition of a task. It took effect at some time between `sentAt` and `ackAt`. */
 export interface Version {
@@ -26,12 +26,12 @@ export interface Version {
 /**
  * Returns the task's versions up to the first call with an unknown effect. `isWhole` is true if there is no such call.
  */
-export function versionsOf(story: Story): { versions: Version[]; isWhole: boolean } {
+export function versionsOf(taskLog: TaskLog): { versions: Version[]; isWhole: boolean } {
   const versions: Version[] = []
   let isWhole = true
   let current: Version | undefined
   let pausedBefore = false
-  for (const op of story.ops) {
+  for (const op of taskLog.ops) {
     if (op.ackAt === undefined || op.unknown) {
       // The call may or may not have taken effect, so the current version is certain only up to here.
       if (current !== undefined) current.endedBy ??= op
@@ -71,8 +71,8 @@ export function mayReplace({ op }: Version): boolean {
 }
 
 /** The attempts of each run, oldest first. */
-export function runsOf(story: Story): Map<string, Attempt[]> {
-  const inOrder = story.attempts.toSorted((a, b) => a.startedAt - b.startedAt)
+export function runsOf(taskLog: TaskLog): Map<string, Attempt[]> {
+  const inOrder = taskLog.attempts.toSorted((a, b) => a.startedAt - b.startedAt)
   return Map.groupBy(inOrder, ({ runId }) => runId)
 }
 
@@ -80,16 +80,16 @@ export function runsOf(story: Story): Map<string, Attempt[]> {
  * Returns the earliest time at which a run may have failed as poison, which pauses a recurring task, or Infinity. That
  * requires two engine exits while the run was due, an interrupted handler, and no later attempt.
  */
-export function setAsideAt(history: History, story: Story): number {
+export function poisonedAt(history: History, taskLog: TaskLog): number {
   const ends = history.boots.flatMap(({ endedAt }) => endedAt ?? [])
-  const found = [...runsOf(story).values()].flatMap(attempts => {
+  const found = [...runsOf(taskLog).values()].flatMap(attempts => {
     if (attempts.some(({ end }) => end === 'completed')) return []
     const lost = attempts.find(({ end }) => end === 'killed' || end === 'orphaned')
     if (lost === undefined) return []
     const latestAt = (attempts.at(-1) as Attempt).startedAt
     const dueAt = Math.min(
       lost.receivedAt,
-      history.reachedAt(lost.instant, story.ops[0]?.sentAt ?? lost.receivedAt),
+      history.reachedAt(lost.instant, taskLog.ops[0]?.sentAt ?? lost.receivedAt),
     )
     return ends.filter(at => at >= dueAt).find((at, i) => i > 0 && at >= latestAt) ?? []
   })
@@ -97,15 +97,15 @@ export function setAsideAt(history: History, story: Story): number {
 }
 
 /** Returns the IDs of the manually triggered runs that were reported to a caller. */
-export function manualRuns(story: Story): Set<string> {
+export function manualRuns(taskLog: TaskLog): Set<string> {
   const runs = new Set<string>()
-  for (const op of story.ops) if (op.method === 'trigger') runs.add(String(op.answer?.run))
+  for (const op of taskLog.ops) if (op.method === 'trigger') runs.add(String(op.answer?.run))
   return runs
 }
 
 /** Whether a trigger call whose first response is unknown could have created a run with this timestamp. */
-export function maybeManual(history: History, story: Story, instant: number): boolean {
-  return story.ops.some(
+export function maybeManual(history: History, taskLog: TaskLog, instant: number): boolean {
+  return taskLog.ops.some(
     op =>
       op.method === 'trigger' &&
       (op.answer === undefined || op.sendCount > 1) &&
@@ -120,8 +120,8 @@ export function specOf(attempt: Attempt): Spec | undefined {
 }
 
 /** Whether a `retry` call may have restarted one of the task's runs in [from, to]. */
-export function redriven(story: Story, from: number, to: number): boolean {
-  return story.ops.some(op => op.method === 'retry' && op.sentAt <= to && (op.ackAt ?? to) >= from)
+export function mayBeRedriven(taskLog: TaskLog, from: number, to: number): boolean {
+  return taskLog.ops.some(op => op.method === 'retry' && op.sentAt <= to && (op.ackAt ?? to) >= from)
 }
 
 function sameContent(a: Spec, b: Spec): boolean {

@@ -9,8 +9,8 @@ import { runsOf, seconds, specOf } from './story.ts'
 export const strict: Checker = {
   name: 'strict',
   check(history, fail) {
-    for (const story of history.stories.values()) {
-      for (const [runId, attempts] of runsOf(story)) {
+    for (const taskLog of history.stories.values()) {
+      for (const [runId, attempts] of runsOf(taskLog)) {
         const guarantee = attempts
           .map(each => specOf(each)?.policy.guarantee)
           .find(each => each !== undefined)
@@ -30,7 +30,7 @@ export const strict: Checker = {
         }
       }
       const accepted = new Map<string, string>()
-      for (const end of story.ends) {
+      for (const end of taskLog.ends) {
         if (end.state !== 'completed') continue
         const result = JSON.stringify(end.result)
         const before = accepted.get(end.runId)

@@ -9,20 +9,24 @@ import { runsOf, seconds, specOf } from './story.ts'
 
 /** Maximum start delay after all faults have ended. */
 const LATE_MS_MAX = 1500
-const UNSEEN_MS = 1100
+const JUMP_DETECTION_MS = 1100
 const SETTLE_MS = 30_000
 
 export const timeliness: Checker = {
   name: 'timeliness',
   check(history, fail) {
-    for (const story of history.stories.values()) {
+    for (const taskLog of history.stories.values()) {
       // Manual runs and replaced schedules are shifted by a millisecond if another run has the same timestamp.
-      const grace = story.id.startsWith('m.') ? 0 : 5
-      for (const [runId, attempts] of runsOf(story)) {
+      const grace = taskLog.id.startsWith('m.') ? 0 : 5
+      for (const [runId, attempts] of runsOf(taskLog)) {
         for (const attempt of attempts) {
           const wall = history.highestWall(attempt.startedAt)
           // The engine reads the wall clock once per second, so it may not have noticed a jump yet.
-          const unseen = history.disturbed(attempt.receivedAt - UNSEEN_MS, attempt.receivedAt, 'clock-jump')
+          const unseen = history.hadFault(
+            attempt.receivedAt - JUMP_DETECTION_MS,
+            attempt.receivedAt,
+            'clock-jump',
+          )
           if (attempt.instant > wall + grace && !unseen) {
             fail(
               `${runId} started at ${seconds(attempt.startedAt)}, ${attempt.instant - wall} ms before its instant`,
@@ -57,7 +61,7 @@ function checkBackoff(
   if (
     before.story.ops.some(op => op.method === 'retry') ||
     before.story.ops.some(op => op.method === 'schedule' && (op.ackAt ?? 0) > before.startedAt) || // The policy may have changed.
-    history.disturbed(before.startedAt, attempt.startedAt)
+    history.hadFault(before.startedAt, attempt.startedAt)
   )
     return
   const step = retry.kind === 'fixed' ? retry.baseMs : retry.baseMs * 2 ** ((before.attempt - 1) % retry.max)
@@ -76,7 +80,7 @@ function checkLate(history: History, attempt: Attempt, fail: (text: string) => v
   const due = Math.max(madeAt, history.reachedAt(attempt.instant, history.healedAt))
   if (due < history.healedAt + SETTLE_MS || due > history.endedAt || attempt.startedAt < due) return
   const late = attempt.startedAt - due
-  history.most('lateness max', Math.ceil(late))
+  history.recordMax('lateness max', Math.ceil(late))
   if (late > LATE_MS_MAX)
     fail(`${attempt.runId} started ${late.toFixed(0)} ms late, long after all was healed`)
 }

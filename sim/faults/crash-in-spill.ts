@@ -7,13 +7,13 @@ import type { SimulatedDisk } from '../simulated-store.ts'
 import type { Fault } from './fault.ts'
 
 /** The first byte of a record's key in the index. */
-const RECORD = 0x74
+const RECORD_KEY_PREFIX = 0x74
 const ARMED_MS = 4000
 
-export const crashInSpill: Fault = {
+export const crashInFlush: Fault = {
   name: 'crash-in-spill',
   meanMs: 12_000,
-  strike({ disk, node, random, clock }) {
+  inject({ disk, node, random, clock }) {
     if (Object.hasOwn(disk, 'carryOut')) return undefined // The previous hook is still installed.
     const { carryOut } = disk
     const end = (): void => {
@@ -21,7 +21,7 @@ export const crashInSpill: Fault = {
     }
     disk.carryOut = (...args) => {
       const failed = carryOut.apply(disk, args)
-      if (failed === undefined && isSpill(...args)) {
+      if (failed === undefined && isIndexFlush(...args)) {
         end()
         const powerCut = random.float() < 0.5
         clock.defer(() => node.crash({ powerCut }))
@@ -32,6 +32,6 @@ export const crashInSpill: Fault = {
   },
 }
 
-function isSpill(...[parts]: Parameters<SimulatedDisk['carryOut']>): boolean {
-  return parts.some(part => part.some(op => op.type === 'put' && op.key[0] === RECORD))
+function isIndexFlush(...[parts]: Parameters<SimulatedDisk['carryOut']>): boolean {
+  return parts.some(part => part.some(op => op.type === 'put' && op.key[0] === RECORD_KEY_PREFIX))
 }

@@ -5,7 +5,7 @@ import type { Fault } from './fault.ts'
 export const crashLoop: Fault = {
   name: 'crash-loop',
   meanMs: 120_000,
-  strike({ node, random, clock }) {
+  inject({ node, random, clock }) {
     let isOver = false
     const again = (left: number): void => {
       if (isOver) return

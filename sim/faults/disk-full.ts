@@ -5,9 +5,9 @@ import type { Fault } from './fault.ts'
 export const diskFull: Fault = {
   name: 'disk-full',
   meanMs: 60_000,
-  strike({ disk, random, history, trace }) {
+  inject({ disk, random, history, trace }) {
     if (disk.isFull) return undefined
-    const over = history.disturb('disk-full')
+    const over = history.beginFault('disk-full')
     const low = random.float() < 0.2
     if (low) disk.freeBytes = 1000
     else disk.full(true)

@@ -5,10 +5,10 @@ import type { Fault } from './fault.ts'
 export const failedSync: Fault = {
   name: 'failed-sync',
   meanMs: 90_000,
-  strike({ disk, node, history, trace, random }) {
+  inject({ disk, node, history, trace, random }) {
     if (!node.isUp || disk.isFull) return undefined
-    const over = history.disturb('failed-sync')
-    node.mayDie = 'fsync failed'
+    const over = history.beginFault('failed-sync')
+    node.expectedFailure = 'fsync failed'
     disk.failNextSync()
     trace.note('the next sync fails')
     return {

@@ -17,7 +17,7 @@ export interface FaultContext {
   readonly node: SimulatedNode
   readonly clients: readonly SimulatedClient[]
   /** Multiplier for the latency of disk operations. The normal value is 1. */
-  readonly diskPace: { factor: number }
+  readonly diskSlowdown: { factor: number }
 }
 
 export interface Fault {
@@ -25,5 +25,5 @@ export interface Fault {
   /** Mean time between two injections of the fault. */
   readonly meanMs: number
   /** Injects the fault. A lasting fault returns its maximum duration and a function that ends it. */
-  strike(context: FaultContext): { readonly lastsMs: number; readonly end: () => void } | undefined
+  inject(context: FaultContext): { readonly lastsMs: number; readonly end: () => void } | undefined
 }

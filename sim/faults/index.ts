@@ -2,7 +2,7 @@
 
 import { clockJump } from './clock-jump.ts'
 import { crash } from './crash.ts'
-import { crashInSpill } from './crash-in-spill.ts'
+import { crashInFlush } from './crash-in-spill.ts'
 import { crashLoop } from './crash-loop.ts'
 import { diskFull } from './disk-full.ts'
 import { failedSync } from './failed-sync.ts'
@@ -13,7 +13,7 @@ import { stallCrash } from './stall-crash.ts'
 import { workerLoss } from './worker-loss.ts'
 
 /** Faults that target a narrow time window. Only their dedicated mixes use them. */
-export const AIMED: readonly string[] = [crashInSpill.name, stallCrash.name]
+export const TARGETED_FAULTS: readonly string[] = [crashInFlush.name, stallCrash.name]
 
 export const FAULTS: readonly Fault[] = [
   crash,
@@ -24,11 +24,11 @@ export const FAULTS: readonly Fault[] = [
   slowDisk,
   pause,
   workerLoss,
-  crashInSpill,
+  crashInFlush,
   stallCrash,
 ]
 
-export class Faults {
+export class FaultInjector {
   readonly #context: FaultContext
   readonly #ends = new Set<() => void>()
   #healed = false
@@ -38,8 +38,8 @@ export class Faults {
   }
 
   /** Starts injecting faults. `frequency` multiplies the default rate of each fault. */
-  start(faults: readonly Fault[], pace: number): void {
-    for (const fault of faults) this.#next(fault, pace)
+  start(faults: readonly Fault[], frequency: number): void {
+    for (const fault of faults) this.#scheduleNext(fault, frequency)
   }
 
   /** Ends all active faults and stops injecting new ones. */
@@ -48,12 +48,12 @@ export class Faults {
     for (const end of [...this.#ends]) end()
   }
 
-  #next(fault: Fault, pace: number): void {
+  #scheduleNext(fault: Fault, frequency: number): void {
     const { clock, random, history } = this.#context
-    const wait = (-Math.log(1 - random.float()) * fault.meanMs) / pace
+    const wait = (-Math.log(1 - random.float()) * fault.meanMs) / frequency
     clock.setTimer(wait, () => {
       if (this.#healed) return
-      const lasting = fault.strike(this.#context)
+      const lasting = fault.inject(this.#context)
       history.count(`fault ${fault.name}`)
       if (lasting !== undefined) {
         const end = (): void => {
@@ -62,7 +62,7 @@ export class Faults {
         this.#ends.add(end)
         clock.setTimer(lasting.lastsMs, end)
       }
-      this.#next(fault, pace)
+      this.#scheduleNext(fault, frequency)
     })
   }
 }

@@ -5,10 +5,10 @@ import type { Fault } from './fault.ts'
 export const pause: Fault = {
   name: 'pause',
   meanMs: 40_000,
-  strike({ node, random, history, trace }) {
+  inject({ node, random, history, trace }) {
     const { process } = node
     if (process === undefined || process.isDead) return undefined
-    const over = history.disturb('pause')
+    const over = history.beginFault('pause')
     process.stop(true)
     trace.note('the engine is stopped')
     return {

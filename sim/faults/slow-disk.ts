@@ -5,10 +5,10 @@ import type { Fault } from './fault.ts'
 export const slowDisk: Fault = {
   name: 'slow-disk',
   meanMs: 50_000,
-  strike({ diskPace, random, history, trace }) {
+  inject({ diskSlowdown: diskPace, random, history, trace }) {
     if (diskPace.factor !== 1) return undefined
     diskPace.factor = 5 + random.float() ** 2 * 400
-    const over = history.disturb('slow-disk')
+    const over = history.beginFault('slow-disk')
     trace.note(`the disk is ${diskPace.factor.toFixed(0)} times slower`)
     return {
       lastsMs: 500 + random.float() ** 2 * 15_000,

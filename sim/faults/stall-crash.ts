@@ -2,15 +2,15 @@
 
 import type { Fault } from './fault.ts'
 
-const SLOWER = 300
+const SLOWDOWN_FACTOR = 300
 
 export const stallCrash: Fault = {
   name: 'stall-crash',
   meanMs: 10_000,
-  strike({ diskPace, node, random, history, trace }) {
+  inject({ diskSlowdown: diskPace, node, random, history, trace }) {
     if (diskPace.factor !== 1 || !node.isUp) return undefined
-    diskPace.factor = SLOWER
-    const over = history.disturb('slow-disk')
+    diskPace.factor = SLOWDOWN_FACTOR
+    const over = history.beginFault('slow-disk')
     trace.note('the disk stalls')
     return {
       lastsMs: 100 + random.float() * 400,

@@ -5,10 +5,10 @@ import type { Fault } from './fault.ts'
 export const workerLoss: Fault = {
   name: 'worker-loss',
   meanMs: 40_000,
-  strike({ node, clients, random, history, clock, trace }) {
+  inject({ node, clients, random, history, clock, trace }) {
     const client = clients[Math.floor(random.float() * clients.length)]
     if (client === undefined || !client.isConnected) return undefined
-    const over = history.disturb('worker-loss')
+    const over = history.beginFault('worker-loss')
     const dies = random.float() < 0.5
     trace.note(`client ${client.options.number} ${dies ? 'dies' : 'loses its connection'}`)
     client.disconnect()

@@ -9,34 +9,34 @@ import { ChurnMap } from '../../src/lib/fast-maps.ts'
 import { Run, TaskRecord } from '../../src/model/task/record.ts'
 
 /** Entry counts keyed by `Class.#field`, summed over all instances of the class. */
-export type Collections = ReadonlyMap<string, number>
+export type CollectionSizes = ReadonlyMap<string, number>
 
 /** Larger collections hold data instead of components, so their entries are not traversed. */
-const PARTS_MAX = 64
+const TRAVERSED_ENTRIES_MAX = 64
 
 /** Walks the engine's object graph, and stops at objects for which `isExternal` is true. */
-export function collectionsOf(engine: object, isBeyond: (each: object) => boolean): Collections {
+export function measureCollections(engine: object, isExternal: (each: object) => boolean): CollectionSizes {
   const found = new Map<string, number>()
   const seen = new Set<unknown>()
-  const fields = new Fields()
-  const look = (value: unknown, name: string): void => {
+  const fields = new FieldReader()
+  const visit = (value: unknown, name: string): void => {
     if (typeof value !== 'object' || value === null || seen.has(value)) return
     seen.add(value)
-    if (value instanceof TaskRecord || value instanceof Run || ArrayBuffer.isView(value) || isBeyond(value))
+    if (value instanceof TaskRecord || value instanceof Run || ArrayBuffer.isView(value) || isExternal(value))
       return
     if (value instanceof Map || value instanceof ChurnMap || value instanceof Set || Array.isArray(value)) {
       // Do not count empty array slots.
       const entries = [...value.values()].filter(entry => entry !== undefined)
       found.set(name, (found.get(name) ?? 0) + entries.length)
-      if (entries.length <= PARTS_MAX) for (const entry of entries) look(entry, `${name}[]`)
+      if (entries.length <= TRAVERSED_ENTRIES_MAX) for (const entry of entries) visit(entry, `${name}[]`)
       return
     }
     const { name: owner = 'Object' } = value.constructor ?? {}
     // Plain objects and deques are named after the field that holds them.
     const path = owner === 'Object' || value instanceof Deque ? name : owner
-    for (const [field, each] of fields.of(value)) look(each, `${path}.${field}`)
+    for (const [field, each] of fields.of(value)) visit(each, `${path}.${field}`)
   }
-  look(engine, '')
+  visit(engine, '')
   fields.close()
   return found
 }
@@ -52,23 +52,23 @@ interface Property {
 }
 
 /** Reads an object's fields, including private ones, through the inspector. */
-class Fields {
+class FieldReader {
   readonly #session = new Session()
   /** A shared object that passes values to and from the inspector. */
-  readonly #hand: { values: unknown[] } = { values: [] }
-  readonly #handId: string | undefined
+  readonly #bridge: { values: unknown[] } = { values: [] }
+  readonly #bridgeId: string | undefined
 
   constructor() {
     this.#session.connect()
-    Object.assign(globalThis, { carillonHand: this.#hand })
+    Object.assign(globalThis, { carillonHand: this.#bridge })
     const { result } = this.#post<{ result: RemoteObject }>('Runtime.evaluate', {
       expression: 'carillonHand',
     })
-    this.#handId = result.objectId
+    this.#bridgeId = result.objectId
   }
 
   of(object: object): [string, unknown][] {
-    this.#hand.values = [object]
+    this.#bridge.values = [object]
     const { objectId } = this.#call('function () { return this.values[0] }', [])
     const { result, privateProperties = [] } = this.#post<{
       result: Property[]
@@ -81,7 +81,7 @@ class Fields {
       'function (...values) { this.values = values }',
       objects.map(({ value }) => ({ objectId: value?.objectId })),
     )
-    return objects.map(({ name }, i) => [name, this.#hand.values[i]])
+    return objects.map(({ name }, i) => [name, this.#bridge.values[i]])
   }
 
   /** Makes the debugger release all objects. */
@@ -91,7 +91,7 @@ class Fields {
   }
 
   #call(functionDeclaration: string, values: readonly object[]): RemoteObject {
-    const params = { objectId: this.#handId, functionDeclaration, arguments: values }
+    const params = { objectId: this.#bridgeId, functionDeclaration, arguments: values }
     return this.#post<{ result: RemoteObject }>('Runtime.callFunctionOn', params).result
   }
 

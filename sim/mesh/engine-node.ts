@@ -8,14 +8,14 @@ import { Engine } from '../../src/engine/engine.ts'
 import type { RecordedEvent } from '../../src/engine/events/event-types.ts'
 import { Mesh, type MeshOptions } from '../../src/engine/mesh/mesh.ts'
 import type { RangeInspection } from '../../src/engine/mesh/ranges/ranges.ts'
-import { PAST_RUNS_DEFAULTS } from '../../src/engine/store/history/options.ts'
+import { RUN_HISTORY_DEFAULTS } from '../../src/engine/store/history/options.ts'
 import { isCarillonError } from '../../src/errors.ts'
 import { fromLatin1 } from '../../src/lib/bytes.ts'
 import { rangeOf } from '../../src/lib/hash.ts'
 import type { Store } from '../../src/ports/store.ts'
 import type { WorkerChannel } from '../../src/ports/worker-channel.ts'
 import type { Membership } from '../../src/protocols/membership/membership.ts'
-import type { RefusalCode } from '../../src/protocols/membership/messages.ts'
+import type { RejectionCode } from '../../src/protocols/membership/messages.ts'
 import type { MemberView, StoreId } from '../../src/protocols/membership/view.ts'
 import { ChannelEnd, channelPair } from '../channel.ts'
 import { ConnectionEnd } from '../network/connection.ts'
@@ -27,12 +27,12 @@ import type { SeededRandom } from '../seeded-random.ts'
 import { diskLatency, SimulatedDisk, SimulatedStore } from '../simulated-store.ts'
 import type { Trace } from '../trace.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
-import { type Collections, collectionsOf } from './collections.ts'
-import type { Held } from './gauges.ts'
+import { type CollectionSizes, measureCollections } from './collections.ts'
+import type { ResourceUsage } from './gauges.ts'
 import type { MeshHistory } from './history.ts'
 import type { DiskImage, MeshNode } from './node.ts'
 import { nodeClock } from './node-clock.ts'
-import { type OldRule, zoneBefore } from './old-rules.ts'
+import { type OutdatedZoneRule, outdatedZone } from './old-rules.ts'
 import type { TaskNode } from './tasks/engine-link.ts'
 
 interface NodePorts {
@@ -59,16 +59,16 @@ interface NodeEvents {
 }
 
 /** Returns the mesh options for a start. A node takes part in the bootstrap only with its original disk. */
-type OptionsOfLife = (isFirstStore: boolean) => Partial<MeshOptions>
+type StartOptionsFactory = (isFirstStore: boolean) => Partial<MeshOptions>
 
 export const RANGES = 16
 
 /** By default the history only samples the successes of a busy handler. The checkers need every run. */
-const FULL_HISTORY = { ...PAST_RUNS_DEFAULTS, hourMax: Number.POSITIVE_INFINITY }
+const FULL_HISTORY = { ...RUN_HISTORY_DEFAULTS, hourMax: Number.POSITIVE_INFINITY }
 /** Delay before the simulated operator restarts a node that failed on a rolled-back, corrupt or full disk. */
-const RENEWAL_MS = 500
+const RESTART_DELAY_MS = 500
 /** Key prefixes of the values in which a bit may be flipped: journal blobs and task records. */
-const ROTTING = ['j', 't']
+const CORRUPTIBLE_PREFIXES = ['j', 't']
 /** A leaving node waits at most this long for the others to copy its records. */
 const LEAVE_MS_MAX = 20_000
 /** Disk latency grows in steps of this size (0.13 ms each), so slightly larger records do not change the order of events. */
@@ -80,10 +80,10 @@ export class EngineNode implements MeshNode, TaskNode {
   readonly host: SimulatedHost
   readonly #ports: NodePorts
   readonly #events: NodeEvents
-  readonly #options: OptionsOfLife
+  readonly #options: StartOptionsFactory
   #disk: SimulatedDisk
   #disks = 1
-  #lives = 0
+  #incarnations = 0
   /** The number of channels that were opened to the current process. */
   #channels = { direct: 0, forwarding: 0 }
   #skewMs = 0
@@ -94,7 +94,7 @@ export class EngineNode implements MeshNode, TaskNode {
   #isReady = false
   #isRetired = false
   /** Multiplier for disk latency. */
-  #diskPace = 1
+  #diskSlowdown = 1
   /** Delay that is added to all events of the process. */
   #lagMs = 0
   /** Whether an fsync failure was injected, so that the engine is expected to stop. */
@@ -104,9 +104,9 @@ export class EngineNode implements MeshNode, TaskNode {
   store: StoreId | undefined
   boot = 0
   wire = 1
-  oldRule: OldRule | undefined
+  oldRule: OutdatedZoneRule | undefined
 
-  constructor(number: number, ports: NodePorts, options: OptionsOfLife, events: NodeEvents) {
+  constructor(number: number, ports: NodePorts, options: StartOptionsFactory, events: NodeEvents) {
     this.number = number
     this.name = ports.host.name
     this.host = ports.host
@@ -138,21 +138,21 @@ export class EngineNode implements MeshNode, TaskNode {
   }
 
   get life(): number | undefined {
-    return this.isUp && this.#isReady ? this.#lives : undefined
+    return this.isUp && this.#isReady ? this.#incarnations : undefined
   }
 
   get membership(): Membership | undefined {
     return this.#engine?.mesh?.membership
   }
 
-  get held(): Held {
+  get held(): ResourceUsage {
     return { timers: this.#process?.clock.pending ?? 0, connections: [...(this.#network?.ends ?? [])].length }
   }
 
   /** The engine's collection sizes, timer count and connection count, or undefined if it is not running. */
-  get collections(): Collections | undefined {
+  get collections(): CollectionSizes | undefined {
     if (this.life === undefined || this.#engine === undefined) return undefined
-    return new Map([...collectionsOf(this.#engine, isBeyond), ...Object.entries(this.held)])
+    return new Map([...measureCollections(this.#engine, isSimulatorObject), ...Object.entries(this.held)])
   }
 
   get #isAlive(): boolean {
@@ -166,9 +166,9 @@ export class EngineNode implements MeshNode, TaskNode {
   #start(repair: boolean): void {
     if (this.#isAlive || this.#isRetired) return
     const { clock, trace, host, random, storeHook = (plain: Store) => plain } = this.#ports
-    this.#lives++
+    this.#incarnations++
     this.#channels = { direct: 0, forwarding: 0 }
-    const process = new SimulatedProcess(clock, trace, random.fork(`timers ${this.#lives}`))
+    const process = new SimulatedProcess(clock, trace, random.fork(`timers ${this.#incarnations}`))
     process.lag(this.#lagMs)
     this.#process = process
     this.#stopping = undefined
@@ -179,30 +179,30 @@ export class EngineNode implements MeshNode, TaskNode {
     const engine = new Engine(
       {
         clock: nodeClock(process.clock, this.#ports.clock, () => this.#skewMs),
-        random: random.fork(`life ${this.#lives}`),
+        random: random.fork(`life ${this.#incarnations}`),
         store,
         network,
         Mesh,
-        zones: tz => zoneBefore(tz, () => this.oldRule),
+        zones: tz => outdatedZone(tz, () => this.oldRule),
       },
       {
         store: { ...DEFAULT_OPTIONS.store, ranges: RANGES, repair, past: FULL_HISTORY },
         mesh: { ...DEFAULT_OPTIONS.mesh, ...this.#options(this.#disks === 1) },
       },
     )
-    engine.events.subscribe({ read: event => this.#read(event), wantsRuns: this.#ports.hasStrict })
+    engine.events.subscribe({ read: event => this.#recordEvent(event), wantsRuns: this.#ports.hasStrict })
     this.#engine = engine
     trace.note(`${this.name} starts`)
     this.#events.changed(this, true)
-    const failed = (error: unknown): void => this.#failed(process, error)
+    const failed = (error: unknown): void => this.#onEngineFailure(process, error)
     engine.stopped.catch(failed)
     store
       .open()
       .then(() => engine.start())
-      .then(() => this.#started(process), failed)
+      .then(() => this.#onStarted(process), failed)
   }
 
-  #started(process: SimulatedProcess): void {
+  #onStarted(process: SimulatedProcess): void {
     if (this.#process !== process || process.isDead) return
     this.#isReady = true
     this.#events.ready(this)
@@ -259,16 +259,16 @@ export class EngineNode implements MeshNode, TaskNode {
   pause(paused: boolean): void {
     if (!this.#isAlive || this.isPaused === paused) return
     this.#process?.stop(paused)
-    this.#stood(paused ? 'stands still' : 'goes on', paused)
+    this.#onPauseChanged(paused ? 'stands still' : 'goes on', paused)
   }
 
   suspend(suspended: boolean): void {
     if (!this.#isAlive || this.isPaused === suspended) return
     this.#process?.suspend(suspended)
-    this.#stood(suspended ? 'is suspended' : 'wakes up', suspended)
+    this.#onPauseChanged(suspended ? 'is suspended' : 'wakes up', suspended)
   }
 
-  #stood(how: string, paused: boolean): void {
+  #onPauseChanged(how: string, paused: boolean): void {
     this.#ports.trace.note(`${this.name} ${how}`)
     this.#events.changed(this, false)
     this.#events.paused(this, paused)
@@ -320,12 +320,12 @@ export class EngineNode implements MeshNode, TaskNode {
   }
 
   /** Resets the wall clock to the true time. */
-  setClock(): void {
+  resetClock(): void {
     if (this.#skewMs !== 0) this.stepClock(-this.#skewMs)
   }
 
   slowDisk(factor: number): void {
-    this.#diskPace = factor
+    this.#diskSlowdown = factor
   }
 
   fillDisk(isFull: boolean): void {
@@ -336,7 +336,7 @@ export class EngineNode implements MeshNode, TaskNode {
     const snapshot = this.#disk.snapshot()
     const entries = snapshot.ascending('', '\uffff', Number.POSITIVE_INFINITY)
     snapshot.close()
-    const keys = entries.map(([key]) => key).filter(key => ROTTING.includes(key[0] as string))
+    const keys = entries.map(([key]) => key).filter(key => CORRUPTIBLE_PREFIXES.includes(key[0] as string))
     const key = keys[Math.floor(this.#ports.random.float() * keys.length)]
     if (key === undefined || !this.#disk.flipBit(fromLatin1(key))) return false
     this.#flipped = 'yes'
@@ -360,7 +360,7 @@ export class EngineNode implements MeshNode, TaskNode {
     if (this.life === undefined || engine === undefined || own === undefined) return undefined
     const { clock } = this.#ports
     const kind = direct ? 'direct' : 'forwarding'
-    const random = this.#ports.random.fork(`${kind} channel ${this.#lives}.${++this.#channels[kind]}`)
+    const random = this.#ports.random.fork(`${kind} channel ${this.#incarnations}.${++this.#channels[kind]}`)
     const [ours, theirs] = channelPair({ clock, random }, own, process)
     // The machine closes the connections of a killed process; a machine without power sends nothing.
     own.onDeath(powerCut => {
@@ -397,12 +397,12 @@ export class EngineNode implements MeshNode, TaskNode {
     try {
       return await mesh?.ranges.inspect(range)
     } catch (error) {
-      if (process !== undefined) this.#failed(process, error)
+      if (process !== undefined) this.#onEngineFailure(process, error)
       return undefined
     }
   }
 
-  #read(event: RecordedEvent): void {
+  #recordEvent(event: RecordedEvent): void {
     const { clock, history, trace } = this.#ports
     const node = this.number
     const at = history.now
@@ -436,7 +436,7 @@ export class EngineNode implements MeshNode, TaskNode {
       case 'refused': {
         const { code, line } = event
         trace.note(`${this.name} is refused: ${code}, ${line}`)
-        history.refusals.push({ at, node, store, code: code as RefusalCode })
+        history.rejections.push({ at, node, store, code: code as RejectionCode })
         return
       }
       case 'run': {
@@ -445,7 +445,7 @@ export class EngineNode implements MeshNode, TaskNode {
         return
       }
       case 'ownership':
-        history.acting.push({ at, node, range: event.range, acts: event.owns })
+        history.ownershipChanges.push({ at, node, range: event.range, acts: event.owns })
     }
   }
 
@@ -463,7 +463,7 @@ export class EngineNode implements MeshNode, TaskNode {
   }
 
   /** Handles an engine failure. Failures from injected faults lead to a restart, and all others are violations. */
-  #failed(process: SimulatedProcess, error: unknown): void {
+  #onEngineFailure(process: SimulatedProcess, error: unknown): void {
     if (this.#process !== process || process.isDead) return
     const { clock, history } = this.#ports
     if (this.#mayFailSync && isCarillonError(error, 'STORE_FAILED')) {
@@ -471,37 +471,37 @@ export class EngineNode implements MeshNode, TaskNode {
       return this.#end('died of a failed sync', false)
     }
     if (this.#flipped !== 'no' && isCarillonError(error, 'STORE_CORRUPT'))
-      return this.#foundCorrupt(error.message)
+      return this.#onCorruption(error.message)
     // Startup needs some disk space, so retry until there is some.
     if (!this.#isReady && isCarillonError(error, 'STORE_FULL')) {
       history.count('starts without space')
       this.#end(`can't start: ${error.message}`, false)
-      clock.setTimer(RENEWAL_MS, () => this.start())
+      clock.setTimer(RESTART_DELAY_MS, () => this.start())
       return
     }
     if (!isCarillonError(error, 'STORE_ROLLED_BACK')) {
       history.fault(`${this.name} failed: ${error instanceof Error ? error.stack : String(error)}`)
       return
     }
-    history.refusals.push({
+    history.rejections.push({
       at: history.now,
       node: this.number,
       store: this.store as StoreId,
       code: 'ROLLED_BACK',
     })
     this.#end(`went back: ${error.message}`, false)
-    clock.setTimer(RENEWAL_MS, () => this.start())
+    clock.setTimer(RESTART_DELAY_MS, () => this.start())
   }
 
   /** Restarts the node in repair mode, as an operator would. Wipes the disk if it was already repaired once. */
-  #foundCorrupt(why: string): void {
+  #onCorruption(why: string): void {
     const { clock, history } = this.#ports
     this.#end(`finds its disk broken: ${why}`, false)
     history.count('broken disks found out')
     const isRepaired = this.#flipped === 'repaired'
     if (isRepaired) this.wipe()
     else this.#flipped = 'repaired'
-    clock.setTimer(RENEWAL_MS, () => this.#start(!isRepaired))
+    clock.setTimer(RESTART_DELAY_MS, () => this.#start(!isRepaired))
   }
 
   #emptyDisk(): SimulatedDisk {
@@ -509,15 +509,15 @@ export class EngineNode implements MeshNode, TaskNode {
     return new SimulatedDisk(
       { clock, random: random.fork(`disk ${this.#disks}`) },
       {
-        latencyMs: (call, bytes, chance) =>
-          diskLatency(call, bytes - (bytes % TRANSFER_BYTES), chance) * this.#diskPace,
+        latencyMs: (call, bytes, stream) =>
+          diskLatency(call, bytes - (bytes % TRANSFER_BYTES), stream) * this.#diskSlowdown,
       },
     )
   }
 }
 
 /** Whether the object belongs to the simulator instead of the engine. */
-function isBeyond(each: object): boolean {
+function isSimulatorObject(each: object): boolean {
   return [ProcessStore, SimulatedNetwork, SimulatedProcess, ChannelEnd, ConnectionEnd].some(
     kind => each instanceof kind,
   )

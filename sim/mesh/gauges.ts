@@ -4,14 +4,14 @@ import type { SimulatedProcess } from '../process.ts'
 import { EngineLink, type TaskNode } from './tasks/engine-link.ts'
 
 /** The resources that a process holds. */
-export interface Held {
+export interface ResourceUsage {
   /** Active timers. */
   readonly timers: number
   /** Connections with other nodes. */
   readonly connections: number
 }
 
-export interface Gauge extends Held {
+export interface NodeSample extends ResourceUsage {
   readonly at: number
   readonly node: number
   readonly queued: number
@@ -22,22 +22,29 @@ export interface Gauge extends Held {
 }
 
 interface GaugedNode extends TaskNode {
-  readonly held: Held
+  readonly held: ResourceUsage
 }
 
 /** Takes a sample over a temporary connection. Returns undefined if the node does not respond. */
-export async function gauge(
+export async function sampleNode(
   node: GaugedNode,
-  asker: SimulatedProcess,
+  clientProcess: SimulatedProcess,
   fault: (text: string) => void,
-): Promise<Gauge | undefined> {
+): Promise<NodeSample | undefined> {
   const { held } = node
-  const channel = node.attach(asker, true)
+  const channel = node.attach(clientProcess, true)
   if (channel === undefined) return undefined
-  const answer = await new EngineLink(node, channel, fault).ask({ method: 'status' })
+  const answer = await new EngineLink(node, channel, fault).query({ method: 'status' })
   channel.close()
   if (answer === undefined) return undefined
   const { runs, takesWork, withoutWorker } = answer.status
   const names = withoutWorker.map(({ name }) => name)
-  return { ...held, ...runs, at: asker.clock.monotonic(), node: node.number, takesWork, withoutWorker: names }
+  return {
+    ...held,
+    ...runs,
+    at: clientProcess.clock.monotonic(),
+    node: node.number,
+    takesWork,
+    withoutWorker: names,
+  }
 }

@@ -3,9 +3,9 @@
  * the run. All times are on the monotonic clock.
  */
 
-import type { RefusalCode } from '../../src/protocols/membership/messages.ts'
+import type { RejectionCode } from '../../src/protocols/membership/messages.ts'
 import type { MemberState, MemberView, StoreId } from '../../src/protocols/membership/view.ts'
-import { RunHistory } from '../run.ts'
+import { SimulationHistory } from '../run.ts'
 import type { TaskHistory } from './tasks/task-history.ts'
 
 /** One process start, with the member ID and boot number from its disk. */
@@ -38,18 +38,18 @@ export interface Alarm {
   readonly excuse: string | undefined
 }
 
-interface Founded {
+interface BootstrapReport {
   readonly at: number
   readonly node: number
   readonly store: StoreId
   readonly meshId: string
 }
 
-interface Refused {
+interface RejectionReport {
   readonly at: number
   readonly node: number
   readonly store: StoreId
-  readonly code: RefusalCode | 'ROLLED_BACK'
+  readonly code: RejectionCode | 'ROLLED_BACK'
 }
 
 /**
@@ -58,7 +58,7 @@ interface Refused {
 export type NodeState = 'apart' | 'down' | 'starting' | 'up' | 'cut-off' | 'paused' | 'stopping'
 
 /** A fault that was injected, with its actual start and end. */
-export interface StrikeReport {
+export interface InjectedFault {
   readonly fault: string
   readonly from: number
   to: number
@@ -66,7 +66,7 @@ export interface StrikeReport {
   readonly others: readonly number[]
 }
 
-export class MeshHistory extends RunHistory {
+export class MeshHistory extends SimulationHistory {
   readonly starts: StoreStart[] = []
   /** All process exits. `isOrderly` marks graceful shutdowns. */
   readonly ends: { readonly at: number; readonly node: number; readonly isOrderly?: boolean }[] = []
@@ -74,28 +74,28 @@ export class MeshHistory extends RunHistory {
   readonly stops: { readonly at: number; readonly node: number; readonly graceMs: number }[] = []
   readonly views: ViewReport[] = []
   readonly alarms: Alarm[] = []
-  readonly founded: Founded[] = []
+  readonly founded: BootstrapReport[] = []
   /** The state of each node over time (node-states.ts). */
   readonly states: { readonly at: number; readonly node: number; readonly state: NodeState }[] = []
   /** Range ownership changes. A process that exits releases its ranges without an entry here. */
-  readonly acting: {
+  readonly ownershipChanges: {
     readonly at: number
     readonly node: number
     readonly range: number
     readonly acts: boolean
   }[] = []
-  readonly refusals: Refused[] = []
+  readonly rejections: RejectionReport[] = []
   /** Every suspicion that a node raised or received. */
   readonly suspicions: { readonly at: number; readonly node: number; readonly about: StoreId }[] = []
-  readonly strikes: StrikeReport[] = []
+  readonly injectedFaults: InjectedFault[] = []
   /** Periods in which retransmissions or a slow link delayed frames by seconds. */
-  readonly jams: { from: number; to: number }[] = []
+  readonly congestionPeriods: { from: number; to: number }[] = []
   /** The task workload's history, or undefined in membership-only simulations. */
   tasks: TaskHistory | undefined
   /** When all running nodes agreed on the correct view, or undefined if they did not agree in time. */
   agreedAt: number | undefined
   /** From this time until `endedAt`, the views must be stable. */
-  restsAt = Number.POSITIVE_INFINITY
+  stableFrom = Number.POSITIVE_INFINITY
   /** A description of each node's view, if the nodes failed to agree. */
   disagreement = ''
 }

@@ -9,7 +9,7 @@ export const ANY_MIX = 'any'
 export interface Mix {
   readonly faults: readonly string[]
   /** Whether each seed enables only a random subset of the faults. */
-  readonly isDrawn?: boolean
+  readonly usesRandomSubset?: boolean
   /** Whether to omit faults that would justify declaring a running node dead. */
   readonly isGentle?: boolean
   /** The bootstrap mode, which is random by default. `crowd` starts more fresh nodes than `expect`. */
@@ -31,7 +31,7 @@ export interface Mix {
   /** Whether clients call at a high rate, and continue during recovery. */
   readonly isRush?: boolean
   /** Whether the simulation runs cron tasks across a daylight saving transition. */
-  readonly isNight?: boolean
+  readonly hasDstTransition?: boolean
   /** Whether each range has a single replica, and so is unavailable while that member is down. */
   readonly isKeptOnce?: boolean
   /** Minimum mesh size. Default: 3. */
@@ -72,7 +72,7 @@ export const MEMBERSHIP_MIXES: Readonly<Record<string, Mix>> = {
     nodesMin: 3,
     nodesMax: 9,
   },
-  all: { faults: MESH_FAULTS.map(fault => fault.name), isDrawn: true },
+  all: { faults: MESH_FAULTS.map(fault => fault.name), usesRandomSubset: true },
 }
 
 /** Mixes with tasks. The planner limits the faults so that no acknowledged change may be lost. */
@@ -100,9 +100,9 @@ export const TASK_MIXES: Readonly<Record<string, Mix>> = {
   /** Cron schedules across a daylight saving transition. */
   'task-night': {
     faults: ['crash', 'power-cut', 'restart', 'halves', 'isolate', 'join', 'worker-loss', 'old-zones'],
-    isDrawn: true,
+    usesRandomSubset: true,
     hasTasks: true,
-    isNight: true,
+    hasDstTransition: true,
   },
   /** Calls are always in flight, even while nodes catch up after a partition. */
   'task-rush': {
@@ -119,7 +119,7 @@ export const TASK_MIXES: Readonly<Record<string, Mix>> = {
       ...['crash', 'power-cut', 'restart', 'pause', 'join', 'leave', 'rolling-restart'],
       ...['isolate', 'worker-loss', 'slow-disk', 'restart-all'],
     ],
-    isDrawn: true,
+    usesRandomSubset: true,
     hasTasks: true,
     isKeptOnce: true,
   },
@@ -131,7 +131,7 @@ export const TASK_MIXES: Readonly<Record<string, Mix>> = {
   'task-rot': { faults: ['torn-write', 'bit-flip', 'disk-full', 'failed-sync', 'crash'], hasTasks: true },
   'task-storm': {
     faults: [...MESH_FAULTS, ...TASK_FAULTS].map(fault => fault.name),
-    isDrawn: true,
+    usesRandomSubset: true,
     hasTasks: true,
     hasBadHandlers: true,
   },
@@ -156,7 +156,7 @@ const FLOW_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
 /** The task mixes with freezes, skips, backfills and `when`, such as `timing-crash`. */
 const TIMING_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
   Object.entries(TASK_MIXES)
-    .filter(([, { isNight, isRush }]) => isNight !== true && isRush !== true)
+    .filter(([, { hasDstTransition: isNight, isRush }]) => isNight !== true && isRush !== true)
     .map(([name, mix]) => [name.replace('task-', 'timing-'), { ...mix, hasTiming: true }]),
 )
 

@@ -12,9 +12,9 @@ import { Children } from '../../src/engine/runs/steps/children.ts'
 import { CleanUps } from '../../src/engine/runs/steps/clean-ups.ts'
 import { StepRecorder } from '../../src/engine/runs/steps.ts'
 import { Takeover } from '../../src/engine/runs/takeover.ts'
-import { Fold } from '../../src/engine/store/fold.ts'
-import { PastRuns } from '../../src/engine/store/history/past-runs.ts'
-import { MeshRequests } from '../../src/engine/store/mesh-request-log.ts'
+import { ChangeApplier } from '../../src/engine/store/fold.ts'
+import { RunHistoryStore } from '../../src/engine/store/history/past-runs.ts'
+import { MeshRequestLog } from '../../src/engine/store/mesh-request-log.ts'
 import { invariant } from '../../src/errors.ts'
 import { hexOf } from '../../src/lib/bytes.ts'
 import type { Change } from '../../src/model/task/change.ts'
@@ -31,12 +31,12 @@ import { FollowUpDelivery } from '../../src/protocols/replication/follow-up-deli
 import type { ReplicationMessage } from '../../src/protocols/replication/messages.ts'
 import { RangeReplica } from '../../src/protocols/replication/range/range-replica.ts'
 import { VersionVector } from '../../src/protocols/replication/version-vector.ts'
-import { LYING_DISKS } from '../mutants/lying-disks.ts'
+import { STORAGE_MUTANTS } from '../mutants/lying-disks.ts'
 import type { Mutant } from '../mutants/mutant.ts'
-import { patched, together } from '../mutants/patched.ts'
-import { PATCHED_ROOMS } from '../mutants/patched-rooms.ts'
+import { combineMutants, patched } from '../mutants/patched.ts'
+import { ENGINE_MUTANTS } from '../mutants/patched-rooms.ts'
 import { AUDIT_MUTANTS } from './audit/audit-mutants.ts'
-import { SILENCE_AS_CONSENT, TIMING_MUTANTS, UNCOMMITTED_COMPLETION } from './timing/timing-mutants.ts'
+import { TIMING_MUTANTS, UNCOMMITTED_COMPLETION, UNCONFIRMED_FREEZE } from './timing/timing-mutants.ts'
 
 interface MeshMutant extends Mutant {
   /** Whether a one-node mesh is enough to expose the bug. */
@@ -44,21 +44,21 @@ interface MeshMutant extends Mutant {
 }
 
 /** Reuses a standalone mutant with a mesh mix, optionally under another name. */
-function ofNode(name: string, mix: string, as = name): Mutant {
-  const mutant = [...LYING_DISKS, ...PATCHED_ROOMS].find(each => each.name === name)
+function fromStandalone(name: string, mix: string, as = name): Mutant {
+  const mutant = [...STORAGE_MUTANTS, ...ENGINE_MUTANTS].find(each => each.name === name)
   invariant(mutant !== undefined, `there is a known bug ${name}`)
   return { ...mutant, name: as, mix }
 }
 
-const LOCAL: readonly Mutant[] = [
-  ofNode('ack-before-sync', 'task-disks'),
-  ofNode('no-sync', 'task-disks'),
-  ofNode('early-clock', 'task-calm', 'early-fire'),
-  ofNode('recurrence-from-now', 'task-calm'),
+const SINGLE_NODE_MUTANTS: readonly Mutant[] = [
+  fromStandalone('ack-before-sync', 'task-disks'),
+  fromStandalone('no-sync', 'task-disks'),
+  fromStandalone('early-clock', 'task-calm', 'early-fire'),
+  fromStandalone('recurrence-from-now', 'task-calm'),
   patched(
     'requests-forgotten',
     'a repeated request is carried out again',
-    MeshRequests.prototype,
+    MeshRequestLog.prototype,
     'find',
     () => () => undefined,
     'task-crash',
@@ -87,21 +87,21 @@ const LOCAL: readonly Mutant[] = [
   ),
 ]
 
-const STEPPED: readonly Mutant[] = [
+const WORKFLOW_MUTANTS: readonly Mutant[] = [
   patched(
     'step-given-early',
     'a handler gets the result of a step before that is committed: it is written a little later',
     StepRecorder.prototype,
-    'said',
-    (said, { clock }) => {
+    'onStepMessage',
+    (original, { clock }) => {
       return function (this: unknown, ...args) {
         const [run, bytes] = args as [LiveRun, Uint8Array]
         const { number } = decodeSteps(bytes)
-        if (number === 0) return said.apply(this, args)
+        if (number === 0) return original.apply(this, args)
         const { handle } = run
-        ;(this as StepRecorder).committed(run, number)
+        ;(this as StepRecorder).acknowledge(run, number)
         clock.setTimer(300, () => {
-          if (run.handle === handle && !run.record.gone) said.apply(this, args)
+          if (run.handle === handle && !run.record.gone) original.apply(this, args)
         })
       }
     },
@@ -119,7 +119,7 @@ const STEPPED: readonly Mutant[] = [
     'late-step-dropped',
     'a step that ends after the cancel of its run does not come to the clean-up',
     CleanUps.prototype,
-    'saidLate',
+    'addLateSteps',
     () => () => undefined,
     'task-calm',
   ),
@@ -127,7 +127,7 @@ const STEPPED: readonly Mutant[] = [
     'failed-child-anew',
     'a child task that has failed is begun anew by the retry of its parent, not behind its steps',
     Children.prototype,
-    'askAgain',
+    'executeRetryRequest',
     // If every retry started the child from scratch, its parent would retry until the simulation times out.
     (askAgain, { random }) =>
       function (this: unknown, ...args) {
@@ -163,15 +163,15 @@ const STEPPED: readonly Mutant[] = [
   ),
 ]
 
-const REPLICATED: readonly Mutant[] = [
+const MULTI_NODE_MUTANTS: readonly Mutant[] = [
   patched(
     'past-runs-of-others-dropped',
     'a store keeps the past runs only that it has ended itself',
-    PastRuns.prototype,
+    RunHistoryStore.prototype,
     'add',
     add => {
       return function (this: unknown, ...args) {
-        const { startNodes } = this as PastRuns
+        const { startNodes } = this as RunHistoryStore
         const { actor } = args[1] as Run
         return hexOf(startNodes.of(actor)) === hexOf(startNodes.own) && add.apply(this, args)
       }
@@ -197,14 +197,16 @@ const REPLICATED: readonly Mutant[] = [
   patched(
     'cancel-not-applied',
     'a cancel of another store is journaled and confirmed, and changes nothing',
-    Fold.prototype,
+    ChangeApplier.prototype,
     'change',
     change => {
       return function (this: unknown, ...args) {
-        const [range, actor, n, said, now] = args as Parameters<Fold<Run>['change']>
-        const isCancel = said.register?.what === 'cancelled'
-        const heard: Change = isCancel ? { ...said, register: undefined, dropped: false, runs: [] } : said
-        return change.call(this, range, actor, n, heard, now)
+        const [range, actor, n, original, now] = args as Parameters<ChangeApplier<Run>['change']>
+        const isCancel = original.register?.what === 'cancelled'
+        const mutated: Change = isCancel
+          ? { ...original, register: undefined, dropped: false, runs: [] }
+          : original
+        return change.call(this, range, actor, n, mutated, now)
       }
     },
     'task-crash',
@@ -270,7 +272,7 @@ const REPLICATED: readonly Mutant[] = [
     ),
     minutes: 300,
   },
-  together('never-refuted', 'whom somebody accuses is held for away, whatever it answers', 'gentle', [
+  combineMutants('never-refuted', 'whom somebody accuses is held for away, whatever it answers', 'gentle', [
     patched('withdraw', '', Suspicion.prototype, 'withdraw', () => () => false),
     patched('startedAt', '', Suspicion.prototype, 'startedAt', () => () => Number.POSITIVE_INFINITY),
     // Make a refutation look outdated, so that it does not end the suspicion.
@@ -284,11 +286,11 @@ const REPLICATED: readonly Mutant[] = [
 ]
 
 export const MESH_MUTANTS: readonly MeshMutant[] = [
-  ...LOCAL.map(mutant => ({ ...mutant, isLocal: true })),
-  ...STEPPED.map(mutant => ({ ...mutant, isLocal: true })),
+  ...SINGLE_NODE_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
+  ...WORKFLOW_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
   ...TIMING_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
   { ...UNCOMMITTED_COMPLETION, isLocal: false },
-  { ...SILENCE_AS_CONSENT, isLocal: false },
+  { ...UNCONFIRMED_FREEZE, isLocal: false },
   ...AUDIT_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
-  ...REPLICATED.map(mutant => ({ ...mutant, isLocal: false })),
+  ...MULTI_NODE_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
 ]

@@ -2,15 +2,15 @@
 
 import type { EngineNode } from './engine-node.ts'
 import type { MeshHistory, NodeState } from './history.ts'
-import type { MeshTruth } from './truth.ts'
+import type { GroundTruth } from './truth.ts'
 
 export class NodeStates {
   readonly #nodes: readonly EngineNode[]
-  readonly #truth: MeshTruth
+  readonly #truth: GroundTruth
   readonly #history: MeshHistory
   readonly #latest = new Map<number, NodeState>()
 
-  constructor(nodes: readonly EngineNode[], truth: MeshTruth, history: MeshHistory) {
+  constructor(nodes: readonly EngineNode[], truth: GroundTruth, history: MeshHistory) {
     this.#nodes = nodes
     this.#truth = truth
     this.#history = history

@@ -2,7 +2,7 @@
 
 import type { StoreId } from '../../src/protocols/membership/view.ts'
 import type { SimulatedHost } from '../network/host.ts'
-import type { OldRule } from './old-rules.ts'
+import type { OutdatedZoneRule } from './old-rules.ts'
 
 export interface MeshNode {
   readonly number: number
@@ -20,7 +20,7 @@ export interface MeshNode {
   /** The wire protocol version for the next start. Nodes with different versions reject each other. */
   wire: number
   /** The outdated daylight saving rule in this node's time zone data, if any. */
-  oldRule: OldRule | undefined
+  oldRule: OutdatedZoneRule | undefined
   /** Starts a process on the current disk, unless one is running. */
   start(): void
   /** Kills the process, as with kill -9. The host resets its connections. */

@@ -20,12 +20,12 @@ import type { Mutant } from '../mutants/mutant.ts'
 import { patched } from '../mutants/patched.ts'
 import { MESH_MUTANTS } from './mutants.ts'
 
-export const OLD_BUGS: readonly Mutant[] = [
+export const REGRESSION_MUTANTS: readonly Mutant[] = [
   patched(
     'suspend-unseen',
     'the clock of a machine that was suspended does not tell that it was',
     MonotonicClock.prototype,
-    'sleptIn',
+    'suspendedMsIn',
     () => () => 0,
     'task-crash',
   ),
@@ -33,7 +33,7 @@ export const OLD_BUGS: readonly Mutant[] = [
     'ended-and-deleted',
     'a range is deleted where a run of it has ended just now, and nobody hears of that',
     HeldOutcomes.prototype,
-    'hasSome',
+    'hasInRange',
     () => () => false,
     'task-crash',
   ),
@@ -64,7 +64,7 @@ export const OLD_BUGS: readonly Mutant[] = [
     'trace-69',
     'the end of a task passes though there is a record of it',
     IndexReader.prototype,
-    'isNowhere',
+    'isKnownAbsent',
     () => () => true,
     'task-rush',
   ),
@@ -80,7 +80,7 @@ export const OLD_BUGS: readonly Mutant[] = [
     'trace-66',
     'a repair believes a state of a range that was written after what is lost',
     RangeStates.prototype,
-    'saved',
+    'applySaved',
     saved => {
       return function (this: unknown, ...args) {
         const [range, state] = args
@@ -137,10 +137,10 @@ export const OLD_BUGS: readonly Mutant[] = [
 ]
 
 /** Finds a mesh mutant or regression mutant by name. */
-export function meshBug(name: string | undefined): Mutant | undefined {
-  return [...MESH_MUTANTS, ...OLD_BUGS].find(each => each.name === name)
+export function findMeshMutant(name: string | undefined): Mutant | undefined {
+  return [...MESH_MUTANTS, ...REGRESSION_MUTANTS].find(each => each.name === name)
 }
 
-export function meshBugNames(): string[] {
-  return [...MESH_MUTANTS, ...OLD_BUGS].map(({ name }) => name)
+export function meshMutantNames(): string[] {
+  return [...MESH_MUTANTS, ...REGRESSION_MUTANTS].map(({ name }) => name)
 }

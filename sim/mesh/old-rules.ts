@@ -5,15 +5,15 @@
 
 import { type ZoneRules, zoneOf } from '../../src/model/task/schedule/zone.ts'
 import { offsetOf } from '../checkers/calendar.ts'
-import type { Night } from './tasks/calendar-draws.ts'
+import type { DstTransition } from './tasks/calendar-draws.ts'
 
 /** A transition that really happens at `at`, but at `wasAt` according to the outdated data. */
-export interface OldRule extends Night {
+export interface OutdatedZoneRule extends DstTransition {
   readonly wasAt: number
 }
 
 /** Returns the zone rules for an engine. `rule` returns the outdated rule that currently applies, if any. */
-export function zoneBefore(tz: string, rule: () => OldRule | undefined): ZoneRules {
+export function outdatedZone(tz: string, rule: () => OutdatedZoneRule | undefined): ZoneRules {
   const zone = zoneOf(tz)
   return {
     segmentAt(instant) {
@@ -28,12 +28,12 @@ export function zoneBefore(tz: string, rule: () => OldRule | undefined): ZoneRul
 }
 
 /** Returns the outdated offset function for the checkers, which share no code with `src`. */
-export function offsetsBefore(rule: OldRule): typeof offsetOf {
+export function outdatedOffsets(rule: OutdatedZoneRule): typeof offsetOf {
   return (tz, instant) => offsetOf(tz, asOf(rule, instant))
 }
 
 /** Returns a time whose true UTC offset equals the outdated rule's offset at `instant`. */
-function asOf({ at, wasAt }: OldRule, instant: number): number {
+function asOf({ at, wasAt }: OutdatedZoneRule, instant: number): number {
   if (instant >= at && instant < wasAt) return at - 1
   return instant >= wasAt && instant < at ? at : instant
 }

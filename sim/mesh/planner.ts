@@ -11,10 +11,10 @@ import type { Random } from '../../src/ports/random.ts'
 import { quorumOf, type TimingProfile } from '../../src/protocols/membership/timings.ts'
 import { LAN, type LinkConditions, WAN } from '../network/link.ts'
 import { below, SeededRandom } from '../seeded-random.ts'
-import { type MeshFault, type Strike, shuffled } from './faults/fault.ts'
+import { type MeshFault, type PlannedFault, randomPermutation } from './faults/fault.ts'
 import { meshFault } from './faults/index.ts'
 import { ANY_MIX, drawMix, MESH_MIXES, type Mix } from './mixes.ts'
-import { NIGHTS, type Night } from './tasks/calendar-draws.ts'
+import { DST_TRANSITIONS, type DstTransition } from './tasks/calendar-draws.ts'
 import type { TaskPlan } from './tasks/task-workload.ts'
 
 interface PlanOptions {
@@ -49,7 +49,7 @@ export interface MeshPlan {
   readonly faults: readonly string[]
   readonly isGentle: boolean
   /** The planned faults, sorted by start time. */
-  readonly strikes: readonly Strike[]
+  readonly strikes: readonly PlannedFault[]
   readonly isEarly: boolean
   /** Whether more fresh nodes start than `expect`. The bootstrap may then fail, but must not create two meshes. */
   readonly isCrowded: boolean
@@ -68,20 +68,20 @@ export interface MeshPlan {
 /** Maximum number of nodes that join later. */
 const RESERVES_MAX = 6
 /** A chunk size that fits only a few members, to test chunking in small meshes. A real frame fits hundreds. */
-const PAGE_BYTES = 400
+const SMALL_CHUNK_BYTES = 400
 /** Faults that block some links. Two of them together may leave a node without a majority. */
-const CUTTING = ['one-way', 'flip-flop', 'clog']
+const LINK_BLOCKING_FAULTS = ['one-way', 'flip-flop', 'clog']
 /**
  * From this mesh size, two disconnected nodes have three relays for indirect probes, which is enough even at maximum
  * packet loss. In smaller meshes, a gentle mix does not combine blocked links with packet loss.
  */
-const HELPED_SIZE = 6
+const RELAY_SAFE_MESH_SIZE = 6
 /** Minimum gap between two disabling faults of one node. Without it, the node would rarely be up. */
-const PEACE_MS = 10_000
+const FAULT_COOLDOWN_MS = 10_000
 /** Time after a fault within which every change reaches all replicas. */
-const COPY_MS = 40_000
+const REPLICATION_MS_MAX = 40_000
 /** Daylight saving simulations use many cron tasks, because each has only a few occurrences near the transition. */
-const RECURRING_AT_NIGHT = 30
+const DST_RECURRING_MAX = 30
 /** Choices for the mean time between two calls, across all clients. */
 const GAPS_MS = [150, 300, 600]
 /** Long simulations make fewer calls, because they focus on faults, and calls cost the most CPU time. */
@@ -89,19 +89,19 @@ const LONG_GAPS_MS = [600, 2000, 4000]
 const RUSH_GAPS_MS = [40, 60]
 export const LONG_MINUTES = 3
 /** Simulations of at least this length multiply the fault rate by `SOAK_FAULT_RATE`. */
-const HOURS_MINUTES = 60
-const HOURS_PACE = 0.05
-const HOURS_GAPS_MS = [4000]
+const SOAK_MINUTES = 60
+const SOAK_FAULT_RATE = 0.05
+const SOAK_GAPS_MS = [4000]
 /** Nodes that stay up in multi-hour simulations, because only a long-lived process can reveal a leak. */
-const SPARED = [0, 1]
+const LONG_LIVED_NODES = [0, 1]
 /**
  * With tasks, an unreachable member is declared gone after this time, so that ranges move even in short simulations.
  */
 export const GONE_AFTER_MS = 12_000
 /** Time within which a lost member is declared gone and its ranges are replicated elsewhere. */
-const RENEWED_MS = GONE_AFTER_MS + 15_000
+const REREPLICATION_MS = GONE_AFTER_MS + 15_000
 /** Faults that neither remove a member nor prevent replication. */
-const HARMLESS = [
+const HARMLESS_FAULTS = [
   ...['join', 'worker-loss', 'slow-disk', 'restart'],
   ...['clock-step', 'clock-skew', 'clock-drift', 'old-zones'],
 ]
@@ -124,29 +124,31 @@ export function planMesh(options: PlanOptions): MeshPlan {
   const bias = mix.hasTasks === true ? 6 : 2
   const size = options.nodes ?? least + Math.floor(random.float() ** bias * (most - least + 1))
   const founding = mix.founding ?? (random.float() < 0.5 ? 'alone' : 'expect')
-  const isFar = random.float() < 0.2
-  const faults = mix.faults.filter(() => !mix.isDrawn || random.float() < 0.4)
+  const isWan = random.float() < 0.2
+  const faults = mix.faults.filter(() => !mix.usesRandomSubset || random.float() < 0.4)
   const own = new SeededRandom(`mesh tasks ${options.seed}`)
   // Separate streams, so that new draws leave the rest of a seed unchanged.
   const shape = new SeededRandom(`mesh shape ${options.seed}`)
   const drawn = REPLICAS[below(shape, REPLICAS.length)] as number
   const replicas = mix.isKeptOnce === true ? 1 : drawn
-  const isNear = !isFar && shape.float() < 0.25
+  const isLocal = !isWan && shape.float() < 0.25
   const reserves = Array.from(
     { length: faults.includes('join') ? 1 + below(own, RESERVES_MAX) : 0 },
     (_, at) => size + at,
   )
-  const strikes = planStrikes(random, faults.map(meshFault), {
+  const strikes = planFaults(random, faults.map(meshFault), {
     size,
     mix,
     lastsMs: options.minutes * 60_000,
     reserves,
   })
-  const profile = isFar ? 'wan' : isNear ? 'local' : 'lan'
-  const ofNight = new SeededRandom(`mesh night ${options.seed}`)
+  const profile = isWan ? 'wan' : isLocal ? 'local' : 'lan'
+  const dstRandom = new SeededRandom(`mesh night ${options.seed}`)
   const night =
-    mix.isNight === true || faults.includes('old-zones') ? NIGHTS[below(ofNight, NIGHTS.length)] : undefined
-  const beforeMs = Math.floor(20_000 + ofNight.float() * options.minutes * 60_000)
+    mix.hasDstTransition === true || faults.includes('old-zones')
+      ? DST_TRANSITIONS[below(dstRandom, DST_TRANSITIONS.length)]
+      : undefined
+  const beforeMs = Math.floor(20_000 + dstRandom.float() * options.minutes * 60_000)
   return {
     mix: name,
     nodes: [...planNodes(random, size, founding), ...reserves.map(() => RESERVE)],
@@ -159,10 +161,10 @@ export function planMesh(options: PlanOptions): MeshPlan {
     strikes,
     isEarly: mix.isEarly === true,
     isCrowded: founding === 'crowd',
-    chunkBytes: faults.includes('join') && own.float() < 0.5 ? PAGE_BYTES : undefined,
+    chunkBytes: faults.includes('join') && own.float() < 0.5 ? SMALL_CHUNK_BYTES : undefined,
     leftDead:
       faults.includes('mass-crash') && mix.hasTasks !== true
-        ? shuffled(random, size).slice(0, below(random, size / 2))
+        ? randomPermutation(random, size).slice(0, below(random, size / 2))
         : [],
     tasks:
       mix.hasTasks === true
@@ -173,7 +175,7 @@ export function planMesh(options: PlanOptions): MeshPlan {
               : {}),
             ...(mix.hasStrict === true ? { hasStrict: true } : {}),
             // Audited tasks are never removed, which the hourly comparison would report as a leak.
-            ...(mix.hasTiming !== true && options.minutes < HOURS_MINUTES ? { hasAudit: true } : {}),
+            ...(mix.hasTiming !== true && options.minutes < SOAK_MINUTES ? { hasAudit: true } : {}),
             ...(mix.isAuditOnly === true
               ? { hasAudit: true, calls: [], hasSteps: false, hasSagas: false }
               : {}),
@@ -190,11 +192,11 @@ export function planMesh(options: PlanOptions): MeshPlan {
 }
 
 /** Briefly describes a plan's mix and topology. */
-export function drawnOf({ mix, ...plan }: MeshPlan): string {
-  return `${mix}, ${shapeOf(plan)}`
+export function describePlan({ mix, ...plan }: MeshPlan): string {
+  return `${mix}, ${describeTopology(plan)}`
 }
 
-export function shapeOf({ nodes, replicas, profile }: Omit<MeshPlan, 'mix'>): string {
+export function describeTopology({ nodes, replicas, profile }: Omit<MeshPlan, 'mix'>): string {
   return `${nodes.length} nodes, R ${replicas}, W ${quorumOf(replicas, nodes.length)}, ${profile}`
 }
 
@@ -214,14 +216,14 @@ export const RESERVE: NodePlan = {
 }
 
 function gapsOf(minutes: number): readonly number[] {
-  if (minutes >= HOURS_MINUTES) return HOURS_GAPS_MS
+  if (minutes >= SOAK_MINUTES) return SOAK_GAPS_MS
   return minutes < LONG_MINUTES ? GAPS_MS : LONG_GAPS_MS
 }
 
 function planTasks(
   random: Random,
   gapsMs: readonly number[],
-  night: Night | undefined,
+  night: DstTransition | undefined,
   isBad = false,
 ): TaskPlan {
   const plan = {
@@ -232,7 +234,7 @@ function planTasks(
     repeatShare: [0, 0.05, 0.2][below(random, 3)] as number,
     embeddedShare: [0, 0.5, 1][below(random, 3)] as number,
   }
-  return night === undefined ? plan : { ...plan, night, recurringMax: RECURRING_AT_NIGHT }
+  return night === undefined ? plan : { ...plan, night, recurringMax: DST_RECURRING_MAX }
 }
 
 function planNodes(random: Random, size: number, founding: 'alone' | 'expect' | 'crowd'): NodePlan[] {
@@ -250,22 +252,22 @@ function planNodes(random: Random, size: number, founding: 'alone' | 'expect' | 
   })
 }
 
-interface StrikesOptions {
+interface FaultPlanOptions {
   readonly size: number
   readonly mix: Mix
   readonly lastsMs: number
   readonly reserves: readonly number[]
 }
 
-function planStrikes(
+function planFaults(
   random: Random,
   faults: readonly MeshFault[],
-  { size, mix, lastsMs, reserves }: StrikesOptions,
-): Strike[] {
+  { size, mix, lastsMs, reserves }: FaultPlanOptions,
+): PlannedFault[] {
   const isGentle = mix.isGentle === true
   const hasTasks = mix.hasTasks === true
-  const lastsHours = lastsMs >= HOURS_MINUTES * 60_000
-  const pace = (0.6 + 1.4 * random.float()) * (lastsHours ? HOURS_PACE : 1)
+  const lastsHours = lastsMs >= SOAK_MINUTES * 60_000
+  const pace = (0.6 + 1.4 * random.float()) * (lastsHours ? SOAK_FAULT_RATE : 1)
   const instants = faults.flatMap(fault => {
     const found: { fault: MeshFault; atMs: number }[] = []
     const next = (): number => (-Math.log(1 - random.float()) * fault.meanMs) / pace
@@ -273,30 +275,31 @@ function planStrikes(
     return found
   })
   instants.sort((a, b) => a.atMs - b.atMs)
-  const strikes: Strike[] = []
-  let renewalsLeft = Math.ceil(size / 2) - 1
+  const strikes: PlannedFault[] = []
+  let removalsLeft = Math.ceil(size / 2) - 1
   for (const { fault, atMs } of instants) {
-    if (fault.renewsStore === true && renewalsLeft === 0) continue
+    if (fault.removesMember === true && removalsLeft === 0) continue
     const shape = fault.plan({ random, size, isGentle, hasTasks, reserves })
     if (shape === undefined) continue
-    if (lastsHours && fault.takesNodes && SPARED.some(node => shape.nodes.includes(node))) continue
+    if (lastsHours && fault.disablesNodes && LONG_LIVED_NODES.some(node => shape.nodes.includes(node)))
+      continue
     const strike = { fault: fault.name, atMs, ...shape }
     if (strikes.some(other => collide(strike, other, isGentle, size))) continue
-    if (hasTasks && wouldLose(strike, strikes)) continue
-    if (fault.renewsStore === true) renewalsLeft--
+    if (hasTasks && risksDataLoss(strike, strikes)) continue
+    if (fault.removesMember === true) removalsLeft--
     strikes.push(strike)
   }
   return strikes
 }
 
 /** Whether the later fault conflicts with the earlier one and must be dropped. */
-function collide(later: Strike, earlier: Strike, isGentle: boolean, size: number): boolean {
+function collide(later: PlannedFault, earlier: PlannedFault, isGentle: boolean, size: number): boolean {
   const overlaps = later.atMs < earlier.atMs + earlier.lastsMs
-  if (overlaps && later.fault === earlier.fault && !meshFault(later.fault).takesNodes) return true
-  const worst = size < HELPED_SIZE ? [...CUTTING, 'loss'] : CUTTING
+  if (overlaps && later.fault === earlier.fault && !meshFault(later.fault).disablesNodes) return true
+  const worst = size < RELAY_SAFE_MESH_SIZE ? [...LINK_BLOCKING_FAULTS, 'loss'] : LINK_BLOCKING_FAULTS
   if (overlaps && isGentle && worst.includes(later.fault) && worst.includes(earlier.fault)) return true
-  if (!meshFault(later.fault).takesNodes || !meshFault(earlier.fault).takesNodes) return false
-  const isClose = later.atMs < earlier.atMs + earlier.lastsMs + PEACE_MS
+  if (!meshFault(later.fault).disablesNodes || !meshFault(earlier.fault).disablesNodes) return false
+  const isClose = later.atMs < earlier.atMs + earlier.lastsMs + FAULT_COOLDOWN_MS
   return isClose && later.nodes.some(node => earlier.nodes.includes(node))
 }
 
@@ -304,11 +307,11 @@ function collide(later: Strike, earlier: Strike, isGentle: boolean, size: number
  * Whether the fault would remove another member before replication has recovered. The first removal is always safe,
  * because acknowledged changes have at least two replicas.
  */
-function wouldLose(later: Strike, earlier: readonly Strike[]): boolean {
-  const renews = ({ fault }: Strike): boolean => meshFault(fault).renewsStore === true
+function risksDataLoss(later: PlannedFault, earlier: readonly PlannedFault[]): boolean {
+  const renews = ({ fault }: PlannedFault): boolean => meshFault(fault).removesMember === true
   if (!renews(later) || !earlier.some(renews)) return false
   return earlier.some(other => {
-    if (HARMLESS.includes(other.fault)) return false
-    return later.atMs < other.atMs + other.lastsMs + (renews(other) ? RENEWED_MS : COPY_MS)
+    if (HARMLESS_FAULTS.includes(other.fault)) return false
+    return later.atMs < other.atMs + other.lastsMs + (renews(other) ? REREPLICATION_MS : REPLICATION_MS_MAX)
   })
 }

@@ -4,10 +4,10 @@ import { RandomStreams } from '../random-streams.ts'
 import { type RunOptions, runWorld } from '../run.ts'
 import type { SeedResult } from '../seed-runner.ts'
 import { recordMesh } from '../viewer/mesh-recording.ts'
-import { LOOP_EVERY, VirtualClock } from '../virtual-clock.ts'
+import { EVENTS_PER_YIELD, VirtualClock } from '../virtual-clock.ts'
 import { meshCheckers } from './checkers/index.ts'
 import { MeshHistory } from './history.ts'
-import { drawnOf, type MeshPlan, planMesh } from './planner.ts'
+import { describePlan, type MeshPlan, planMesh } from './planner.ts'
 import type { PlannedCall } from './tasks/planned-calls.ts'
 import { tooLittleWork } from './work.ts'
 import { MeshWorld } from './world.ts'
@@ -36,7 +36,7 @@ export async function runPlan(
   const { wallMs } = plan
   const clock = new VirtualClock({
     monotonicMs: Math.floor(random.float() * 1e6),
-    loopEvery: LOOP_EVERY,
+    loopEvery: EVENTS_PER_YIELD,
     ...(wallMs === undefined ? {} : { wallMs }),
   })
   const history = new MeshHistory(clock)
@@ -48,7 +48,7 @@ export async function runPlan(
         world.run(options.minutes * 60_000).finally(() => {
           if (options.keepsCalls === true) calls = world.calls
         }),
-      judge: fail => {
+      runCheckers: fail => {
         for (const { name, check } of meshCheckers(world.windowMs))
           check(history, plan, (text, kind) => fail(name, text, kind))
       },
@@ -56,5 +56,5 @@ export async function runPlan(
       recording: () => recordMesh(history, plan, trace.notes),
     }
   })
-  return { ...result, drawn: drawnOf(plan), ...(options.keepsCalls === true ? { calls } : {}) }
+  return { ...result, drawn: describePlan(plan), ...(options.keepsCalls === true ? { calls } : {}) }
 }

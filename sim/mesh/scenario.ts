@@ -6,9 +6,9 @@
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { type Schema, Type } from '../../src/lib/json-schema.ts'
-import { checkerOf } from '../../src/model/task/options/schema.ts'
+import { createValidator } from '../../src/model/task/options/schema.ts'
 import type { TimingProfile } from '../../src/protocols/membership/timings.ts'
-import type { Strike } from './faults/fault.ts'
+import type { PlannedFault } from './faults/fault.ts'
 import { MESH_FAULTS, TASK_FAULTS } from './faults/index.ts'
 import { CONDITIONS, type MeshPlan, type NodePlan, RESERVE } from './planner.ts'
 import type { PlannedCall } from './tasks/planned-calls.ts'
@@ -39,7 +39,7 @@ export interface Scenario {
   readonly leftDead?: readonly number[] | undefined
   /** The initial wall-clock time in epoch ms, if the date matters. */
   readonly wallMs?: number | undefined
-  readonly strikes: readonly Strike[]
+  readonly strikes: readonly PlannedFault[]
   readonly tasks?: ScenarioTasks | undefined
   /** The name of the mutant with which this scenario must fail, if any. */
   readonly mutant?: string | undefined
@@ -60,7 +60,7 @@ type ScenarioTasks = Partial<TaskPlan> & { readonly calls?: readonly PlannedCall
 
 const FAULTS = [...MESH_FAULTS, ...TASK_FAULTS].map(({ name }) => name)
 /** Faults that need a second group of nodes in `others`. */
-const BETWEEN = ['halves', 'bridge', 'isolate', 'one-way', 'flip-flop', 'clog']
+const TWO_SIDED_FAULTS = ['halves', 'bridge', 'isolate', 'one-way', 'flip-flop', 'clog']
 const NODES_MAX = 100
 
 /** Reads and validates a scenario. Errors name the file and the invalid field. */
@@ -79,12 +79,12 @@ export function readScenario(file: string): Scenario {
 }
 
 export function writeScenario(file: string, scenario: Scenario): void {
-  writeFileSync(file, textOf(scenario))
+  writeFileSync(file, formatScenario(scenario))
 }
 
 /** Formats a scenario with one line per fault, node and call, so that it is easy to read and diff. */
-export function textOf(scenario: Scenario): string {
-  return `${linesOf(withoutGaps(scenario), '')}\n`
+export function formatScenario(scenario: Scenario): string {
+  return `${linesOf(withoutUndefined(scenario), '')}\n`
 }
 
 function linesOf(value: unknown, indent: string): string {
@@ -104,7 +104,10 @@ function onOneLine(value: unknown): string {
 }
 
 export function checkScenario(value: unknown): Scenario {
-  for (const [field, { description }] of Object.entries(NEEDED) as [string, { description?: string }][]) {
+  for (const [field, { description }] of Object.entries(REQUIRED_FIELDS) as [
+    string,
+    { description?: string },
+  ][]) {
     if (typeof value === 'object' && value !== null && !(field in value))
       throw new Error(`${field} is missing. Expected ${description}`)
   }
@@ -116,7 +119,7 @@ export function checkScenario(value: unknown): Scenario {
       throw new Error(`${field} is ${node}. Expected the number of a node, 0 to ${count - 1}`)
   }
   for (const [i, { fault, nodes, others = [] }] of scenario.strikes.entries()) {
-    if (BETWEEN.includes(fault) && others.length === 0)
+    if (TWO_SIDED_FAULTS.includes(fault) && others.length === 0)
       throw new Error(
         `strikes[${i}].others is undefined. Expected an array of numbers of nodes, the other side`,
       )
@@ -124,7 +127,7 @@ export function checkScenario(value: unknown): Scenario {
     for (const [at, node] of others.entries()) check(`strikes[${i}].others[${at}]`, node)
   }
   for (const [at, node] of (scenario.leftDead ?? []).entries()) check(`leftDead[${at}]`, node)
-  const clients = scenario.tasks?.clients ?? TASKS.clients
+  const clients = scenario.tasks?.clients ?? DEFAULT_TASK_PLAN.clients
   for (const [i, { client, tasks }] of (scenario.tasks?.calls ?? []).entries()) {
     if (client >= clients)
       throw new Error(
@@ -136,7 +139,13 @@ export function checkScenario(value: unknown): Scenario {
 }
 
 /** Default workload settings of a scenario. */
-const TASKS: TaskPlan = { clients: 1, gapMs: 300, recurringMax: 5, repeatShare: 0, embeddedShare: 1 }
+const DEFAULT_TASK_PLAN: TaskPlan = {
+  clients: 1,
+  gapMs: 300,
+  recurringMax: 5,
+  repeatShare: 0,
+  embeddedShare: 1,
+}
 
 export function planOf(scenario: Scenario): MeshPlan {
   const { nodes, replicas = 3, profile = 'lan', strikes, tasks } = scenario
@@ -156,7 +165,7 @@ export function planOf(scenario: Scenario): MeshPlan {
     chunkBytes: scenario.chunkBytes,
     leftDead: scenario.leftDead ?? [],
     wallMs: scenario.wallMs,
-    tasks: tasks === undefined ? undefined : { ...TASKS, ...tasks },
+    tasks: tasks === undefined ? undefined : { ...DEFAULT_TASK_PLAN, ...tasks },
   }
 }
 
@@ -204,34 +213,35 @@ export function scenarioOf(
 }
 
 function nodesOf(nodes: Scenario['nodes']): NodePlan[] {
-  const list = typeof nodes === 'number' ? Array.from({ length: nodes }, (_, i) => firstFounds(i)) : nodes
+  const list = typeof nodes === 'number' ? Array.from({ length: nodes }, (_, i) => defaultNode(i)) : nodes
   return list.map(({ startAtMs = 0, expect, isFounder = false, zone = '', isReserve }) =>
     isReserve === true ? { ...RESERVE, zone } : { startAtMs, expect, isFounder, zone },
   )
 }
 
-function firstFounds(number: number): ScenarioNode {
+function defaultNode(number: number): ScenarioNode {
   return number === 0 ? { isFounder: true } : {}
 }
 
-function withoutGaps<T>(value: T): T {
+function withoutUndefined<T>(value: T): T {
   return JSON.parse(JSON.stringify(value)) as T
 }
 
 // --- schema
 
-const words = (description: string, max = 2000): Schema => Type.String({ maxLength: max, description })
+const stringSchema = (description: string, max = 2000): Schema => Type.String({ maxLength: max, description })
 const ms = (): Schema => Type.Number({ minimum: 0, description: 'a number of milliseconds from 0' })
 const anyMs = (): Schema => Type.Number({ description: 'a number of milliseconds' })
 const instant = (): Schema => Type.Integer({ minimum: 0, description: 'a whole number of epoch ms' })
-const share = (): Schema => Type.Number({ minimum: 0, maximum: 1, description: 'a number from 0 to 1' })
-const whole = (least: number, most: number): Schema =>
+const fractionSchema = (): Schema =>
+  Type.Number({ minimum: 0, maximum: 1, description: 'a number from 0 to 1' })
+const integerSchema = (least: number, most: number): Schema =>
   Type.Integer({ minimum: least, maximum: most, description: `a whole number from ${least} to ${most}` })
 const flag = (): Schema => Type.Boolean({ description: 'true or false' })
 const oneOf = (names: readonly string[]): Schema =>
   Type.Enum(names, { description: `one of ${names.join(', ')}` })
 const list = (items: Schema, description: string): Schema => Type.Array(items, { description })
-const numbers = (): Schema => list(whole(0, NODES_MAX - 1), 'an array of numbers of nodes')
+const numbers = (): Schema => list(integerSchema(0, NODES_MAX - 1), 'an array of numbers of nodes')
 const object = (needed: Record<string, Schema>, rest: Record<string, Schema>, description: string): Schema =>
   Type.Object(
     {
@@ -245,21 +255,21 @@ const NODE = object(
   {},
   {
     startAtMs: ms(),
-    expect: whole(1, NODES_MAX),
+    expect: integerSchema(1, NODES_MAX),
     isFounder: flag(),
-    zone: words('up to 20 characters', 20),
+    zone: stringSchema('up to 20 characters', 20),
     isReserve: flag(),
   },
   'an object { startAtMs, expect, isFounder, zone, isReserve }',
 )
 
-const STRIKE = object(
+const FAULT_SCHEMA = object(
   { fault: oneOf(FAULTS), atMs: ms(), lastsMs: ms(), nodes: numbers() },
   { others: numbers(), amount: Type.Number({ description: "a number, in the fault's own measure" }) },
   'an object { fault, atMs, lastsMs, nodes, others, amount }',
 )
 
-const CONDUCT = object(
+const BEHAVIOR_SCHEMA = object(
   {},
   {
     durationMs: Type.Array(Type.Number({ minimum: 0 }), {
@@ -267,11 +277,11 @@ const CONDUCT = object(
       maxItems: 2,
       description: 'two numbers of milliseconds, the least and the most',
     }),
-    failShare: share(),
-    failFirst: whole(0, 1000),
-    hangShare: share(),
-    fatalShare: share(),
-    followUps: whole(0, 100),
+    failShare: fractionSchema(),
+    failFirst: integerSchema(0, 1000),
+    hangShare: fractionSchema(),
+    fatalShare: fractionSchema(),
+    followUps: integerSchema(0, 100),
   },
   'an object { durationMs, failShare, failFirst, hangShare, fatalShare, followUps }',
 )
@@ -287,7 +297,7 @@ const POLICY = object(
         kind: oneOf(['immediate', 'fixed', 'exponential']),
         baseMs: ms(),
         maxDelayMs: ms(),
-        max: whole(1, 1000),
+        max: integerSchema(1, 1000),
         jitter: flag(),
       },
       {},
@@ -295,20 +305,20 @@ const POLICY = object(
     ),
     timeoutMs: ms(),
     misfire: object(
-      { kind: oneOf(['once', 'all', 'skip']), max: whole(1, 1_000_000), afterMs: ms() },
+      { kind: oneOf(['once', 'all', 'skip']), max: integerSchema(1, 1_000_000), afterMs: ms() },
       {},
       'an object { kind, max, afterMs }',
     ),
     overlap: oneOf(['allow', 'skip', 'queue-one', 'cancel-old']),
-    tags: list(words('a tag', 100), 'an array of tags'),
+    tags: list(stringSchema('a tag', 100), 'an array of tags'),
   },
   'an object of a policy: guarantee, precision, priority, retry, timeoutMs, misfire, overlap, tags',
 )
 
 const CRON = object(
   {
-    pattern: words('a cron pattern', 200),
-    tz: words('an IANA zone', 100),
+    pattern: stringSchema('a cron pattern', 200),
+    tz: stringSchema('an IANA zone', 100),
     dst: object(
       {
         gap: oneOf(['auto', 'skip', 'shift']),
@@ -329,11 +339,11 @@ const SPEC = object(
     cron: CRON,
     everyMs: Type.Number({ minimum: 1, description: 'a number of milliseconds from 1' }),
     anchorInMs: anyMs(),
-    max: whole(1, 1_000_000),
-    handler: words('the name of a handler', 100),
-    conduct: CONDUCT,
+    max: integerSchema(1, 1_000_000),
+    handler: stringSchema('the name of a handler', 100),
+    conduct: BEHAVIOR_SCHEMA,
     policy: POLICY,
-    payload: words('a text'),
+    payload: stringSchema('a text'),
     isGenerated: flag(),
     keyTtlMs: ms(),
   },
@@ -343,10 +353,10 @@ const SPEC = object(
 const CALL = object(
   {
     atMs: ms(),
-    client: whole(0, 99),
+    client: integerSchema(0, 99),
     method: oneOf(['schedule', 'cancel', 'pause', 'resume', 'trigger', 'retry']),
     tasks: list(
-      object({ id: words('an id', 200) }, { spec: SPEC }, 'an object { id, spec }'),
+      object({ id: stringSchema('an id', 200) }, { spec: SPEC }, 'an object { id, spec }'),
       'an array of tasks',
     ),
   },
@@ -354,36 +364,36 @@ const CALL = object(
   'an object { atMs, client, method, tasks }',
 )
 
-const NEEDED: Readonly<Record<string, Schema>> = {
-  about: words('a text that says what it is there for'),
+const REQUIRED_FIELDS: Readonly<Record<string, Schema>> = {
+  about: stringSchema('a text that says what it is there for'),
   seed: Type.Integer({ minimum: 0, description: 'a whole number from 0' }),
   minutes: Type.Number({ minimum: 0, description: 'a number of virtual minutes from 0' }),
-  nodes: Type.Union([whole(1, NODES_MAX), list(NODE, 'an array of nodes')], {
+  nodes: Type.Union([integerSchema(1, NODES_MAX), list(NODE, 'an array of nodes')], {
     description: `a whole number from 1 to ${NODES_MAX}, or an array of { startAtMs, expect, isFounder, zone, isReserve }`,
   }),
-  strikes: list(STRIKE, 'an array of strikes'),
+  strikes: list(FAULT_SCHEMA, 'an array of strikes'),
 }
 
 const SCENARIO = object(
-  NEEDED,
+  REQUIRED_FIELDS,
   {
-    replicas: whole(1, 16),
+    replicas: integerSchema(1, 16),
     profile: oneOf(Object.keys(CONDITIONS)),
     isEarly: flag(),
     isCrowded: flag(),
     isRush: flag(),
     isKeptOnce: flag(),
-    chunkBytes: whole(300, 1_000_000),
+    chunkBytes: integerSchema(300, 1_000_000),
     leftDead: numbers(),
     wallMs: instant(),
     tasks: object(
       {},
       {
-        clients: whole(1, 100),
+        clients: integerSchema(1, 100),
         gapMs: Type.Number({ minimum: 1, description: 'a number of milliseconds from 1' }),
-        recurringMax: whole(0, 1000),
-        repeatShare: share(),
-        embeddedShare: share(),
+        recurringMax: integerSchema(0, 1000),
+        repeatShare: fractionSchema(),
+        embeddedShare: fractionSchema(),
         isBad: flag(),
         hasSteps: flag(),
         hasSagas: flag(),
@@ -391,15 +401,15 @@ const SCENARIO = object(
         hasTiming: flag(),
         hasStrict: flag(),
         hasAudit: flag(),
-        night: object({ tz: words('an IANA zone', 100), at: instant() }, {}, 'an object { tz, at }'),
+        night: object({ tz: stringSchema('an IANA zone', 100), at: instant() }, {}, 'an object { tz, at }'),
         calls: list(CALL, 'an array of calls'),
       },
       'an object { clients, gapMs, recurringMax, repeatShare, embeddedShare, isBad, hasSteps, hasSagas, hasFlow, hasTiming, hasStrict, hasAudit, night, calls }',
     ),
-    mutant: words('the name of a known bug', 100),
-    judge: words('the name of a judge', 100),
+    mutant: stringSchema('the name of a known bug', 100),
+    judge: stringSchema('the name of a judge', 100),
   },
   'an object { about, seed, minutes, nodes, strikes, replicas, profile, ... }',
 )
 
-const checkShape = checkerOf(SCENARIO)
+const checkShape = createValidator(SCENARIO)

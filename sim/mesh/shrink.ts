@@ -16,7 +16,7 @@ export interface ShrinkPorts {
     keepsCalls: boolean,
   ): Promise<{ readonly faults: readonly string[]; readonly calls?: readonly PlannedCall[] }>
   /** Prints a line of progress. */
-  tell(line: string): void
+  log(line: string): void
 }
 
 interface ShrinkOptions {
@@ -27,7 +27,7 @@ interface ShrinkOptions {
 }
 
 /** Extracts the checker's name from a failure message. */
-export function judgeOf(fault: string): string {
+export function checkerNameOf(fault: string): string {
   return fault.split(':')[0] as string
 }
 
@@ -36,7 +36,7 @@ export async function shrink(
   ports: ShrinkPorts,
   options: ShrinkOptions,
 ): Promise<{ scenario: Scenario; tries: number }> {
-  const shrinking = new Shrinking(scenario, ports, options)
+  const shrinking = new Shrinker(scenario, ports, options)
   await shrinking.run()
   return { scenario: shrinking.best, tries: shrinking.tries }
 }
@@ -45,10 +45,10 @@ export async function shrink(
 const MINUTES_GRAIN = 0.02
 const NODES_MIN = 3
 
-class Shrinking {
+class Shrinker {
   readonly #ports: ShrinkPorts
   readonly #options: ShrinkOptions
-  readonly #known = new Set<string>()
+  readonly #tried = new Set<string>()
   best: Scenario
   tries = 0
 
@@ -61,12 +61,12 @@ class Shrinking {
   async run(): Promise<void> {
     for (let round = 1; ; round++) {
       const before = JSON.stringify(this.best)
-      await this.#part('strikes', this.best.strikes, 0, strikes => ({ ...this.best, strikes }))
-      await this.#shorter()
-      await this.#fewerNodes()
-      await this.#plainer()
-      await this.#fewerCalls()
-      this.#ports.tell(`round ${round}: ${sizeOf(this.best)} after ${this.tries} runs`)
+      await this.#minimizeList('strikes', this.best.strikes, 0, strikes => ({ ...this.best, strikes }))
+      await this.#reduceDuration()
+      await this.#reduceNodes()
+      await this.#simplifyValues()
+      await this.#reduceCalls()
+      this.#ports.log(`round ${round}: ${describeSize(this.best)} after ${this.tries} runs`)
       if (JSON.stringify(this.best) === before || this.#isOver) return
     }
   }
@@ -78,17 +78,17 @@ class Shrinking {
   /** Runs a candidate, and adopts it as the best scenario if it still fails. */
   async #try(candidate: Scenario): Promise<boolean> {
     const text = JSON.stringify(candidate)
-    if (this.#isOver || this.#known.has(text) || text === JSON.stringify(this.best)) return false
-    this.#known.add(text)
+    if (this.#isOver || this.#tried.has(text) || text === JSON.stringify(this.best)) return false
+    this.#tried.add(text)
     this.tries++
     const { faults } = await this.#ports.run(candidate, false)
-    if (!faults.some(fault => judgeOf(fault) === this.#options.judge)) return false
+    if (!faults.some(fault => checkerNameOf(fault) === this.#options.judge)) return false
     this.best = candidate
     return true
   }
 
   /** Delta debugging over a list: removes halves, then quarters, down to single parts. */
-  async #part<T>(
+  async #minimizeList<T>(
     name: string,
     all: readonly T[],
     least: number,
@@ -108,10 +108,10 @@ class Shrinking {
       if (this.#isOver || (size === 1 && !isSmaller)) break
       size = size === 1 ? 1 : Math.ceil(size / 2)
     }
-    if (left.length < all.length) this.#ports.tell(`${name}: ${left.length} of ${all.length} are left`)
+    if (left.length < all.length) this.#ports.log(`${name}: ${left.length} of ${all.length} are left`)
   }
 
-  async #shorter(): Promise<void> {
+  async #reduceDuration(): Promise<void> {
     const { strikes, tasks } = this.best
     const lastMs = Math.max(
       0,
@@ -127,12 +127,12 @@ class Shrinking {
     }
     for (const [i, strike] of this.best.strikes.entries()) {
       const lastsMs = Math.ceil(strike.lastsMs / 2)
-      if (lastsMs > 1000) await this.#strike(i, { lastsMs })
+      if (lastsMs > 1000) await this.#tryFaultChange(i, { lastsMs })
     }
   }
 
   /** Tries to remove each node, renumbering the nodes after it. */
-  async #fewerNodes(): Promise<void> {
+  async #reduceNodes(): Promise<void> {
     for (let node = this.#count() - 1; node >= 0 && this.#count() > NODES_MIN; node--) {
       const fewer = withoutNode(this.best, node)
       if (fewer !== undefined) await this.#try(fewer)
@@ -145,7 +145,7 @@ class Shrinking {
   }
 
   /** Tries to replace random values with defaults, and to round times. */
-  async #plainer(): Promise<void> {
+  async #simplifyValues(): Promise<void> {
     const { best } = this
     await this.#try({ ...best, nodes: this.#count(), isEarly: undefined, isCrowded: undefined })
     if (typeof this.best.nodes !== 'number') {
@@ -170,29 +170,29 @@ class Shrinking {
       if (others === undefined && nodes.length > 1)
         for (const node of nodes) {
           const fewer = (this.best.strikes[i]?.nodes ?? []).filter(each => each !== node)
-          if (fewer.length > 0) await this.#strike(i, { nodes: fewer })
+          if (fewer.length > 0) await this.#tryFaultChange(i, { nodes: fewer })
         }
     }
   }
 
-  async #strike(i: number, changes: Partial<Scenario['strikes'][number]>): Promise<void> {
+  async #tryFaultChange(i: number, changes: Partial<Scenario['strikes'][number]>): Promise<void> {
     const strikes = this.best.strikes.map((strike, at) => (at === i ? { ...strike, ...changes } : strike))
     await this.#try({ ...this.best, strikes })
   }
 
   /** Simplifies the random workload, then converts it to an explicit list of calls and minimizes that list. */
-  async #fewerCalls(): Promise<void> {
+  async #reduceCalls(): Promise<void> {
     const { tasks } = this.best
     if (tasks === undefined) return
     if (await this.#try({ ...this.best, tasks: undefined })) return
     const { hasAudit, ...unaudited } = tasks
     if (hasAudit === true) await this.#try({ ...this.best, tasks: unaudited })
     if (tasks.calls === undefined) {
-      await this.#users({ repeatShare: 0 })
-      await this.#users({ embeddedShare: 1 })
-      await this.#users({ recurringMax: 0 })
-      await this.#users({ clients: 1 })
-      await this.#written()
+      await this.#tryWorkloadChange({ repeatShare: 0 })
+      await this.#tryWorkloadChange({ embeddedShare: 1 })
+      await this.#tryWorkloadChange({ recurringMax: 0 })
+      await this.#tryWorkloadChange({ clients: 1 })
+      await this.#recordCalls()
     }
     const calls = this.best.tasks?.calls
     if (calls === undefined) return
@@ -201,7 +201,7 @@ class Shrinking {
       tasks: { ...this.best.tasks, calls: some },
     })
     // Keep at least one call, because an empty workload fails for a different reason.
-    await this.#part('calls', calls, 1, make)
+    await this.#minimizeList('calls', calls, 1, make)
     const left = (): readonly PlannedCall[] => this.best.tasks?.calls ?? []
     await this.#try(make(left().map(call => ({ ...call, atMs: Math.round(call.atMs) }))))
     for (const field of ['policy', 'payload', 'conduct', 'handler', 'isGenerated'] as const)
@@ -209,16 +209,16 @@ class Shrinking {
     for (const [i, { tasks: all }] of left().entries()) {
       const makeOne = (some: PlannedCall['tasks']): Scenario =>
         make(left().map((call, at) => (at === i ? { ...call, tasks: some } : call)))
-      if (all.length > 1) await this.#part('tasks of one call', all, 1, makeOne)
+      if (all.length > 1) await this.#minimizeList('tasks of one call', all, 1, makeOne)
     }
   }
 
-  async #users(changes: Scenario['tasks']): Promise<void> {
+  async #tryWorkloadChange(changes: Scenario['tasks']): Promise<void> {
     await this.#try({ ...this.best, tasks: { ...this.best.tasks, ...changes } })
   }
 
   /** Tries to replace the random workload with a recording of the calls that it made. */
-  async #written(): Promise<void> {
+  async #recordCalls(): Promise<void> {
     if (this.#isOver) return
     this.tries++
     const { calls } = await this.#ports.run(this.best, true)
@@ -226,7 +226,7 @@ class Shrinking {
     // `gapMs` stays, because it also paces the workloads whose calls are not recorded.
     const { recurringMax: _, ...rest } = this.best.tasks ?? {}
     const isSame = await this.#try({ ...this.best, tasks: { ...rest, calls } })
-    if (!isSame) this.#ports.tell('the calls, written down one by one, do not fail: they stay a draw')
+    if (!isSame) this.#ports.log('the calls, written down one by one, do not fail: they stay a draw')
   }
 }
 
@@ -275,7 +275,7 @@ function withoutNode(scenario: Scenario, node: number): Scenario | undefined {
 }
 
 /** Briefly describes a scenario's size. */
-export function sizeOf({ nodes, strikes, minutes, tasks }: Scenario): string {
+export function describeSize({ nodes, strikes, minutes, tasks }: Scenario): string {
   const count = typeof nodes === 'number' ? nodes : nodes.length
   const calls =
     tasks === undefined

@@ -36,7 +36,7 @@ interface Health {
   poorUntil?: number
 }
 
-export class MeshTruth {
+export class GroundTruth {
   readonly #switch: SimulatedSwitch
   readonly #nodes: readonly MeshNode[]
   readonly #health: Health[]
@@ -63,7 +63,7 @@ export class MeshTruth {
     this.#nodes = nodes
     this.#health = nodes.map(() => ({ healthySince: undefined, isMisled: false, downSince: undefined }))
     theSwitch.onHeldUp = (from, to, waitedMs) => {
-      if (waitedMs > heldMsMax) this.#jammed(from, to)
+      if (waitedMs > heldMsMax) this.#onLinkJammed(from, to)
     }
   }
 
@@ -73,14 +73,14 @@ export class MeshTruth {
     const up = this.#nodes.filter(node => node.isUp)
     for (const node of this.#nodes) {
       const health = this.#health[node.number] as Health
-      this.#relieve(health, now)
+      this.#expireMisled(health, now)
       if (node.isUp) health.downSince = undefined
       else health.downSince ??= now
-      const isReachable = node.isUp && this.#reaches(node, up)
+      const isReachable = node.isUp && this.#reachesMajority(node, up)
       if (isReachable && !node.isPaused && !node.isBusy) health.healthySince ??= now
       else health.healthySince = undefined
       if (node.isUp && (!isReachable || node.isBusy)) health.isMisled = true
-      if (node.isUp && up.some(other => this.#isPoor(node, other, up)))
+      if (node.isUp && up.some(other => this.#isPoorlyConnected(node, other, up)))
         health.poorUntil = Number.POSITIVE_INFINITY
       else if (health.poorUntil !== undefined)
         health.poorUntil = Math.min(health.poorUntil, now + this.#windowMs)
@@ -101,11 +101,11 @@ export class MeshTruth {
   }
 
   /** Returns the name of a node that may legitimately have gossiped a false alarm, if any. */
-  misled(): string | undefined {
+  findMisledNode(): string | undefined {
     const now = this.#now()
     for (const node of this.#nodes) {
       const health = this.#health[node.number] as Health
-      this.#relieve(health, now)
+      this.#expireMisled(health, now)
       // A node that has been down for the whole window has no gossip in flight.
       const isSilent = health.downSince !== undefined && now - health.downSince > this.#windowMs
       if (health.isMisled && !isSilent) return node.name
@@ -120,8 +120,8 @@ export class MeshTruth {
     return until !== undefined && this.#now() < until ? this.#nodes[number]?.name : undefined
   }
 
-  #isPoor(a: MeshNode, b: MeshNode, up: readonly MeshNode[]): boolean {
-    const isLinked = (x: MeshNode, y: MeshNode): boolean => this.#isGood(x, y) && this.#isGood(y, x)
+  #isPoorlyConnected(a: MeshNode, b: MeshNode, up: readonly MeshNode[]): boolean {
+    const isLinked = (x: MeshNode, y: MeshNode): boolean => this.#isGoodLink(x, y) && this.#isGoodLink(y, x)
     if (a === b || isLinked(a, b)) return false
     const [relay, second] = up.filter(each => isLinked(a, each) && isLinked(each, b))
     if (relay === undefined || second !== undefined) return false
@@ -130,35 +130,39 @@ export class MeshTruth {
     )
   }
 
-  #jammed(from: SimulatedHost, to: SimulatedHost): void {
+  #onLinkJammed(from: SimulatedHost, to: SimulatedHost): void {
     const now = this.#now()
     // If the link stays jammed, its next retransmission extends this deadline.
-    this.#jammedUntil.set(`${from.name} ${to.name}`, now + RETRANSMISSION.mostMs)
+    this.#jammedUntil.set(`${from.name} ${to.name}`, now + RETRANSMISSION.maxMs)
     const isJammed = (a: MeshNode, b: MeshNode): boolean =>
       now <= (this.#jammedUntil.get(`${a.host.name} ${b.host.name}`) ?? Number.NEGATIVE_INFINITY)
     const up = this.#nodes.filter(node => node.isUp)
     for (const node of up.filter(({ host }) => host === from || host === to)) {
       const health = this.#health[node.number] as Health
-      if (!this.#reaches(node, up, other => isJammed(node, other) || isJammed(other, node)))
+      if (!this.#reachesMajority(node, up, other => isJammed(node, other) || isJammed(other, node)))
         health.jammedAt = now
     }
   }
 
-  #relieve(health: Health, now: number): void {
+  #expireMisled(health: Health, now: number): void {
     if (health.healthySince !== undefined && now - health.healthySince >= this.#windowMs)
       health.isMisled = false
   }
 
-  #reaches(node: MeshNode, up: readonly MeshNode[], isLeftOut?: (other: MeshNode) => boolean): boolean {
+  #reachesMajority(
+    node: MeshNode,
+    up: readonly MeshNode[],
+    isLeftOut?: (other: MeshNode) => boolean,
+  ): boolean {
     let reached = 1
     for (const other of up) {
       if (other === node || other.isPaused || isLeftOut?.(other) === true) continue
-      if (this.#isGood(node, other) && this.#isGood(other, node)) reached++
+      if (this.#isGoodLink(node, other) && this.#isGoodLink(other, node)) reached++
     }
     return reached > up.length / 2
   }
 
-  #isGood(from: MeshNode, to: MeshNode): boolean {
+  #isGoodLink(from: MeshNode, to: MeshNode): boolean {
     const { isBlocked, loss, latencyMs, jitterMs } = this.#switch.link(from.host, to.host)
     // The epsilon allows for rounding errors in combined loss probabilities.
     return (

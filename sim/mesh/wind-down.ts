@@ -6,11 +6,11 @@
 import { SimulatedProcess } from '../process.ts'
 import type { Trace } from '../trace.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
-import { unconverged } from './checkers/convergence.ts'
+import { findUnconvergedRanges } from './checkers/convergence.ts'
 import { type EngineNode, RANGES } from './engine-node.ts'
-import { type Gauge, gauge } from './gauges.ts'
+import { type NodeSample, sampleNode } from './gauges.ts'
 import type { MeshHistory } from './history.ts'
-import { explanationsOf, pastRunsOf } from './past-runs.ts'
+import { fetchExplanations, fetchRunHistory } from './past-runs.ts'
 import type { MeshTasks } from './tasks/mesh-tasks.ts'
 import type { Inspection, TaskHistory } from './tasks/task-history.ts'
 
@@ -24,13 +24,13 @@ const CONVERGE_MS_MAX = 10_000
 /** Time limit, after the views agree, for a partitioned node to catch up while calls continue. */
 const CATCH_UP_MS_MAX = 15_000
 /** Time limit for former replicas to delete their records. */
-const CUSTODY_MS_MAX = 45_000
+const CLEANUP_MS_MAX = 45_000
 /** Maximum number of runs for which `explain` is called at the end. */
 const EXPLAINED_MAX = 40
 /** All runs that are quarantined after a crash start within this time (src/engine/runs/quarantine.ts). */
 const BACKLOG_MS_MAX = 63_000
 /** Time allowed for the last due tasks to run. */
-const TAIL_MS = 32_000
+const FINAL_RUNS_MS = 32_000
 /** A run without progress for this long is stuck. The longest legitimate wait is a minute: before a clean-up, or after a crash. */
 const STALL_MS = 75_000
 /** Runs that keep making progress without finishing are reported after this long. */
@@ -63,15 +63,15 @@ export class WindDown {
     const { clock, history, trace } = this.#parts
     if (isRush) {
       const { apart, tookMs } = await this.#converge(tasks, CATCH_UP_MS_MAX)
-      tasks.behind = apart
-      history.most('catching up max, ms', Math.ceil(tookMs))
+      tasks.laggingRanges = apart
+      history.recordMax('catching up max, ms', Math.ceil(tookMs))
     }
-    this.#parts.users.calm()
+    this.#parts.users.stopNewCalls()
     const answered = (): Promise<boolean> =>
       this.#parts.runUntil(() => this.#parts.users.openCount === 0, REST_MS)
     const isAnswered = (await answered()) || ((await this.#recover()) && (await answered()))
     if (!isAnswered) history.count('calls never answered', this.#parts.users.openCount)
-    await this.#findBroken()
+    await this.#detectCorruption()
     const quietFor = (): number => clock.monotonic() - (history.views.at(-1)?.at ?? 0)
     // An unreachable member stays in its replica lists until it is declared gone, so placement is not final before
     // then.
@@ -83,23 +83,23 @@ export class WindDown {
     tasks.settledAt = clock.monotonic()
     trace.note('the views are at rest')
     const { apart, tookMs } = await this.#converge(tasks, CONVERGE_MS_MAX)
-    tasks.apart = apart
+    tasks.unconvergedRanges = apart
     if (apart.size === 0 && tasks.inspections.length > 0) {
       tasks.convergedAt = clock.monotonic()
-      history.most('convergence max, ms', Math.ceil(tookMs))
+      history.recordMax('convergence max, ms', Math.ceil(tookMs))
     }
-    tasks.gauges.push(...(await this.#gauge()))
-    await this.#workOff(tasks.gauges)
-    await clock.runUntil(() => history.faults.length > 0, TAIL_MS)
-    tasks.gauges.push(...(await this.#gauge()))
+    tasks.gauges.push(...(await this.#sampleNodes()))
+    await this.#drainBacklog(tasks.gauges)
+    await clock.runUntil(() => history.faults.length > 0, FINAL_RUNS_MS)
+    tasks.gauges.push(...(await this.#sampleNodes()))
     await this.#finishRuns(tasks.settledAt)
-    const until = tasks.settledAt + CUSTODY_MS_MAX
+    const until = tasks.settledAt + CLEANUP_MS_MAX
     for (;;) {
-      tasks.inspections = await this.#look()
-      if (unconverged(tasks.inspections, true).size === 0 || clock.monotonic() >= until) break
+      tasks.inspections = await this.#inspectRanges()
+      if (findUnconvergedRanges(tasks.inspections, true).size === 0 || clock.monotonic() >= until) break
       await clock.advanceBy(2000)
     }
-    await this.#listPastRuns(tasks)
+    await this.#readRunHistory(tasks)
   }
 
   /** Waits until every long run has finished or is stuck, so that the checkers never have to guess how long a run needs. */
@@ -132,17 +132,17 @@ export class WindDown {
     const { history } = this.#parts
     history.count('recovered')
     // Record the outage as a fault, because strict tasks have been blocked since the disk was lost.
-    history.strikes.push({ fault: 'lost votes', nodes: [], others: [], from: 0, to: history.now })
+    history.injectedFaults.push({ fault: 'lost votes', nodes: [], others: [], from: 0, to: history.now })
     return true
   }
 
   /** Reads every record, so that an engine with a corrupt record detects it and restarts before the checks. */
-  async #findBroken(): Promise<void> {
-    const lives = (): string => this.#parts.nodes.map(({ life }) => life).join()
+  async #detectCorruption(): Promise<void> {
+    const incarnations = (): string => this.#parts.nodes.map(({ life }) => life).join()
     const isThere = (node: EngineNode): boolean => node.isRetired || node.life !== undefined
-    for (let before = ''; before !== lives(); ) {
-      before = lives()
-      await this.#look()
+    for (let before = ''; before !== incarnations(); ) {
+      before = incarnations()
+      await this.#inspectRanges()
       await this.#parts.runUntil(() => this.#parts.nodes.every(isThere), REST_MS)
     }
   }
@@ -157,8 +157,8 @@ export class WindDown {
     const converged = new Set<number>()
     let apart = new Map<number, string>()
     for (;;) {
-      tasks.inspections = await this.#look()
-      const now = unconverged(tasks.inspections, false, tasks.flow?.waiting)
+      tasks.inspections = await this.#inspectRanges()
+      const now = findUnconvergedRanges(tasks.inspections, false, tasks.flow?.waiting)
       for (let range = 0; range < RANGES; range++) if (!now.has(range)) converged.add(range)
       apart = new Map([...now].filter(([range]) => !converged.has(range)))
       const tookMs = clock.monotonic() - from
@@ -169,19 +169,19 @@ export class WindDown {
   }
 
   /** Inspects every range on every running node. */
-  async #look(): Promise<Inspection[]> {
+  async #inspectRanges(): Promise<Inspection[]> {
     const found: Inspection[] = []
     const open = new Set<{ readonly node: EngineNode; readonly life: number | undefined }>()
     for (const node of this.#parts.nodes.filter(each => each.isUp)) {
       for (let range = 0; range < RANGES; range++) {
-        const asked = { node, life: node.life }
-        open.add(asked)
+        const request = { node, life: node.life }
+        open.add(request)
         node
           .inspect(range)
           .then(each => {
             if (each !== undefined) found.push({ node: node.number, range, ...each })
           })
-          .finally(() => open.delete(asked))
+          .finally(() => open.delete(request))
       }
     }
     // An engine that stops on a corrupt record never responds.
@@ -191,24 +191,24 @@ export class WindDown {
   }
 
   /** Waits until no run is queued, because the last run to start may need all of `FINAL_RUNS_MS`. */
-  async #workOff(first: readonly Gauge[]): Promise<void> {
+  async #drainBacklog(first: readonly NodeSample[]): Promise<void> {
     const { clock, history } = this.#parts
     const until = clock.monotonic() + BACKLOG_MS_MAX
-    for (let gauges = first; gauges.some(({ queued }) => queued > 0); gauges = await this.#gauge()) {
+    for (let gauges = first; gauges.some(({ queued }) => queued > 0); gauges = await this.#sampleNodes()) {
       if (clock.monotonic() >= until || history.faults.length > 0) return
       await clock.advanceBy(3000)
     }
   }
 
   /** Samples the resource usage and backlog of every running node. */
-  async #gauge(): Promise<Gauge[]> {
+  async #sampleNodes(): Promise<NodeSample[]> {
     const { clock, trace, history } = this.#parts
-    const asker = new SimulatedProcess(clock, trace)
-    const gauges: Gauge[] = []
+    const clientProcess = new SimulatedProcess(clock, trace)
+    const gauges: NodeSample[] = []
     let left = 0
     for (const node of this.#parts.nodes.filter(each => each.isUp)) {
       left++
-      gauge(node, asker, text => history.fault(text))
+      sampleNode(node, clientProcess, text => history.fault(text))
         .then(each => each !== undefined && gauges.push(each))
         .finally(() => left--)
     }
@@ -216,25 +216,25 @@ export class WindDown {
     return gauges
   }
 
-  async #listPastRuns(tasks: TaskHistory): Promise<void> {
+  async #readRunHistory(tasks: TaskHistory): Promise<void> {
     const { clock, trace, history } = this.#parts
     const node = this.#parts.nodes.find(each => each.isUp)
     if (node === undefined) return
-    const asker = new SimulatedProcess(clock, trace)
+    const clientProcess = new SimulatedProcess(clock, trace)
     let isOver = false
-    pastRunsOf(node, asker, text => history.fault(text)).then(runs => {
+    fetchRunHistory(node, clientProcess, text => history.fault(text)).then(runs => {
       tasks.pastRuns = runs
       isOver = true
     })
     await this.#parts.until('the past runs', () => isOver, REST_MS)
     const runs = [...tasks.stories.values()].flatMap(({ attempts }) => attempts.map(({ runId }) => runId))
     isOver = false
-    explanationsOf(node, asker, [...new Set(runs)].slice(0, EXPLAINED_MAX), text => history.fault(text)).then(
-      told => {
-        tasks.explanations = told
-        isOver = true
-      },
-    )
+    fetchExplanations(node, clientProcess, [...new Set(runs)].slice(0, EXPLAINED_MAX), text =>
+      history.fault(text),
+    ).then(explanations => {
+      tasks.explanations = explanations
+      isOver = true
+    })
     await this.#parts.until('the explanations', () => isOver, REST_MS)
   }
 }

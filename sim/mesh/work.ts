@@ -3,7 +3,7 @@
  * would count as a pass.
  */
 
-import { HOURS_MIN, longLives } from './checkers/hourly-growth.ts'
+import { HOURS_MIN, longLivedProcesses } from './checkers/hourly-growth.ts'
 import type { MeshHistory } from './history.ts'
 import { LONG_MINUTES, type MeshPlan } from './planner.ts'
 
@@ -22,9 +22,9 @@ const SHORT_SHARE = 0.5
 /** Describes what a finished simulation failed to exercise, or returns undefined if it did enough. */
 export function tooLittleWork(plan: MeshPlan, history: MeshHistory, minutes: number): string | undefined {
   const { counters } = history
-  const struck = history.strikes.length
+  const injectedCount = history.injectedFaults.length
   const due = plan.strikes.filter(({ atMs }) => atMs < minutes * 60_000).length
-  if (struck < due) return `${struck} of ${due} strikes were carried out`
+  if (injectedCount < due) return `${injectedCount} of ${due} strikes were carried out`
   const started = new Set(history.starts.map(({ node }) => node)).size
   const wanted = plan.nodes.filter(({ isReserve }) => isReserve !== true).length
   if (started < wanted) return `${started} of ${wanted} nodes started`
@@ -37,7 +37,7 @@ export function tooLittleWork(plan: MeshPlan, history: MeshHistory, minutes: num
   if (calls < share * CALLS_A_MINUTE_MIN) return `${calls} acknowledged calls in ${minutes} minutes`
   const attempts = counters.attempts ?? 0
   if (attempts < share * ATTEMPTS_A_MINUTE_MIN) return `${attempts} attempts in ${minutes} minutes`
-  if (minutes >= HOURS_MIN * 60 && longLives(history.tasks?.hours ?? []).size === 0)
+  if (minutes >= HOURS_MIN * 60 && longLivedProcesses(history.tasks?.hours ?? []).size === 0)
     return `no process lived for ${HOURS_MIN} hours`
   return undefined
 }

@@ -7,27 +7,27 @@ import type { MeshOptions } from '../../src/engine/mesh/mesh.ts'
 import { streamOf } from '../../src/ports/random.ts'
 import { DEFAULT_MEMBERSHIP_OPTIONS } from '../../src/protocols/membership/options.ts'
 import { suspicionMsMax, suspicionMsMin, TIMINGS } from '../../src/protocols/membership/timings.ts'
-import { badness, type MemberView } from '../../src/protocols/membership/view.ts'
+import { type MemberView, stateSeverity } from '../../src/protocols/membership/view.ts'
 import { SimulatedSwitch } from '../network/switch.ts'
 import type { StoreHook } from '../process.ts'
 import type { SeededRandom } from '../seeded-random.ts'
 import type { Trace } from '../trace.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
 import { EngineNode } from './engine-node.ts'
-import type { MeshContext, Strike } from './faults/fault.ts'
+import type { MeshContext, PlannedFault } from './faults/fault.ts'
 import { meshFault } from './faults/index.ts'
 import type { MeshHistory } from './history.ts'
 import { runHours } from './hours.ts'
 import type { MeshNode } from './node.ts'
 import { NodeStates } from './node-states.ts'
-import { GONE_AFTER_MS, type MeshPlan, type NodePlan, shapeOf } from './planner.ts'
+import { describeTopology, GONE_AFTER_MS, type MeshPlan, type NodePlan } from './planner.ts'
 import { MeshTasks } from './tasks/mesh-tasks.ts'
 import type { PlannedCall } from './tasks/planned-calls.ts'
 import { TaskHistory } from './tasks/task-history.ts'
-import { MeshTruth } from './truth.ts'
+import { GroundTruth } from './truth.ts'
 import { REST_MS, WindDown } from './wind-down.ts'
 
-const FOUNDING_MS_MAX = 120_000
+const BOOTSTRAP_TIMEOUT_MS = 120_000
 const STOP_MS_MAX = 30_000
 /** How long to wait when more nodes start than `expect`. They need not agree, but get time to violate an invariant. */
 const CROWD_MS = 20_000
@@ -47,12 +47,12 @@ export class MeshWorld {
   readonly #ports: WorldPorts
   readonly #switch: SimulatedSwitch
   readonly #nodes: readonly EngineNode[]
-  readonly #truth: MeshTruth
+  readonly #truth: GroundTruth
   readonly #states: NodeStates
   readonly #context: MeshContext
-  readonly #ends = new Set<() => void>()
+  readonly #activeFaults = new Set<() => void>()
   readonly #tasks: MeshTasks | undefined
-  readonly #latest = new Map<number, MemberView>()
+  readonly #latestViews = new Map<number, MemberView>()
   /**
    * An alarm is false if the member has been healthy for this long. It covers the longest suspicion timeout plus the
    * gossip delay.
@@ -70,8 +70,8 @@ export class MeshWorld {
     this.#plan = plan
     this.#ports = ports
     const timings = TIMINGS[plan.profile]
-    const trialMs = suspicionMsMax(timings, plan.nodes.length)
-    this.windowMs = trialMs + 20 * timings.probeMs
+    const suspicionMs = suspicionMsMax(timings, plan.nodes.length)
+    this.windowMs = suspicionMs + 20 * timings.probeMs
     this.#agreeMsMax = this.windowMs + 2 * plan.nodes.length * timings.probeMs + 20_000
     this.#switch = new SimulatedSwitch(
       { clock, random: random.fork('switch') },
@@ -109,7 +109,7 @@ export class MeshWorld {
       this.#tasks = new MeshTasks(plan.tasks, own)
     }
     const heldMsMax = suspicionMsMin(timings, plan.nodes.length)
-    this.#truth = new MeshTruth(this.#switch, this.#nodes, this.windowMs, timings.ackMs / 3, heldMsMax)
+    this.#truth = new GroundTruth(this.#switch, this.#nodes, this.windowMs, timings.ackMs / 3, heldMsMax)
     this.#states = new NodeStates(this.#nodes, this.#truth, history)
     this.#context = {
       clock,
@@ -141,29 +141,32 @@ export class MeshWorld {
     const { nodes, strikes, isEarly } = this.#plan
     const startedAt = clock.monotonic()
     const faults = new Set(strikes.map(({ fault }) => fault))
-    trace.note(`${shapeOf(this.#plan)}, ${strikes.length} strikes of ${[...faults].join(' ') || 'nothing'}`)
+    trace.note(
+      `${describeTopology(this.#plan)}, ${strikes.length} strikes of ${[...faults].join(' ') || 'nothing'}`,
+    )
     for (const [number, { startAtMs, isReserve }] of nodes.entries()) {
       if (isReserve !== true) clock.setTimer(startAtMs, () => this.#nodes[number]?.start())
     }
-    if (!isEarly) await this.#until('the mesh is founded', () => this.#agree(), FOUNDING_MS_MAX)
+    if (!isEarly) await this.#until('the mesh is founded', () => this.#viewsAgree(), BOOTSTRAP_TIMEOUT_MS)
     this.#tasks?.start()
-    for (const strike of strikes) clock.setTimer(strike.atMs, () => this.#strike(strike))
+    for (const strike of strikes) clock.setTimer(strike.atMs, () => this.#injectFault(strike))
     await this.#runFaults(faultsMs)
     if (history.faults.length > 0) return
     this.#heal()
     // A frame that entered a slow link before the recovery still blocks its connection.
-    await clock.advanceTo(history.jams.at(-1)?.to ?? 0)
+    await clock.advanceTo(history.congestionPeriods.at(-1)?.to ?? 0)
     const met = await this.#runUntilAgreed()
-    if (met) history.most('agreement max, ms', Math.ceil((history.agreedAt as number) - history.healedAt))
-    else history.disagreement = this.#report()
-    history.restsAt = clock.monotonic() + 10_000
-    await this.#rest()
+    if (met)
+      history.recordMax('agreement max, ms', Math.ceil((history.agreedAt as number) - history.healedAt))
+    else history.disagreement = this.#describeViews()
+    history.stableFrom = clock.monotonic() + 10_000
+    await this.#settle()
     history.count('nodes', this.#nodes.length)
     history.count(
       'virtual node-minutes',
       Math.round((this.#nodes.length * (history.now - startedAt)) / 60_000),
     )
-    for (const { code } of history.refusals) history.count(`refused ${code}`)
+    for (const { code } of history.rejections) history.count(`refused ${code}`)
     history.count('alarms', history.alarms.length)
     history.count('suspicions', history.suspicions.length)
     history.count('views', history.views.length)
@@ -180,27 +183,27 @@ export class MeshWorld {
     await run(lastsMs - doneMs)
   }
 
-  #strike(strike: Strike): void {
+  #injectFault(strike: PlannedFault): void {
     if (this.#isHealed) return
     const { clock, history } = this.#ports
     history.count(`fault ${strike.fault}`)
     const { fault, nodes, others = [] } = strike
     const report = { fault, nodes, others, from: history.now, to: Number.POSITIVE_INFINITY }
-    history.strikes.push(report)
+    history.injectedFaults.push(report)
     const random = streamOf(this.#context.random, `${fault} ${nodes}`)
-    const lasting = meshFault(fault).strike({ ...this.#context, random }, strike)
+    const endFault = meshFault(fault).strike({ ...this.#context, random }, strike)
     const end = (): void => {
-      if (!this.#ends.delete(end)) return
+      if (!this.#activeFaults.delete(end)) return
       report.to = history.now
-      lasting()
+      endFault()
     }
-    this.#ends.add(end)
+    this.#activeFaults.add(end)
     clock.setTimer(strike.lastsMs, end)
   }
 
   #recordJam(from: number, to: number): void {
     if (to - from < JAM_MS) return
-    const { jams } = this.#ports.history
+    const { congestionPeriods: jams } = this.#ports.history
     const last = jams.at(-1)
     if (last === undefined || last.to < from) jams.push({ from, to })
     else Object.assign(last, { from: Math.min(last.from, from), to: Math.max(last.to, to) })
@@ -211,13 +214,13 @@ export class MeshWorld {
     const { trace, history, random } = this.#ports
     trace.note('healing')
     this.#isHealed = true
-    for (const end of [...this.#ends]) end()
+    for (const end of [...this.#activeFaults]) end()
     this.#switch.heal()
     const dead = this.#plan.leftDead.map(number => this.#nodes[number] as EngineNode)
     for (const node of this.#nodes) {
       node.pause(false)
       node.lag(0)
-      if (this.#tasks !== undefined) node.setClock()
+      if (this.#tasks !== undefined) node.resetClock()
       if (!dead.includes(node)) node.start()
       else if (random.float() < 0.5) node.kill()
       else node.powerCut()
@@ -230,13 +233,13 @@ export class MeshWorld {
     const { clock, history, trace } = this.#ports
     // The limit includes the suspicion timeout needed to detect the last crashes.
     const limitMs = this.#plan.isCrowded ? CROWD_MS : this.#agreeMsMax
-    const met = await this.#runUntil(() => this.#agree(), limitMs)
+    const met = await this.#runUntil(() => this.#viewsAgree(), limitMs)
     if (met) history.agreedAt = clock.monotonic()
     trace.note(met ? 'all agree' : 'they do not agree')
     return met
   }
 
-  async #rest(): Promise<void> {
+  async #settle(): Promise<void> {
     const { clock, history } = this.#ports
     if (this.#tasks === undefined || history.tasks === undefined) {
       await clock.runUntil(() => history.faults.length > 0, REST_MS)
@@ -261,7 +264,7 @@ export class MeshWorld {
   }
 
   /** Whether all running nodes have the same view, in which exactly those nodes are live. */
-  #agree(): boolean {
+  #viewsAgree(): boolean {
     const up = this.#nodes.filter(node => node.isUp)
     const there = this.#nodes.filter(node => !node.isRetired)
     if (up.length < there.length && !this.#isHealed) return false
@@ -276,7 +279,7 @@ export class MeshWorld {
 
   #nodeChanged(node: EngineNode, isNewProcess: boolean): void {
     if (isNewProcess) {
-      this.#latest.delete(node.number)
+      this.#latestViews.delete(node.number)
       this.#truth.restarted(node)
     }
     this.#update()
@@ -290,16 +293,17 @@ export class MeshWorld {
 
   #viewChanged(node: EngineNode, view: MemberView): void {
     const { history } = this.#ports
-    const latest = this.#latest.get(node.number)
+    const latest = this.#latestViews.get(node.number)
     const before = new Map(latest?.stores.map(each => [each.store, each]))
-    this.#latest.set(node.number, view)
+    this.#latestViews.set(node.number, view)
     history.views.push({ at: history.now, node: node.number, view })
     // A process loads its first view from disk, so that view raises no alarms.
     if (latest === undefined) return
     for (const { store, boot, state } of view.stores) {
       const about = this.#nodes.find(each => each.store === store && each.boot === boot)
       const was = before.get(store)
-      const isWorse = state !== 'live' && (was?.boot !== boot || badness(was.state) < badness(state))
+      const isWorse =
+        state !== 'live' && (was?.boot !== boot || stateSeverity(was.state) < stateSeverity(state))
       if (about === undefined || about === node || !isWorse) continue
       history.alarms.push({
         at: history.now,
@@ -307,7 +311,7 @@ export class MeshWorld {
         about: about.number,
         state,
         healthyMs: this.#truth.healthyMs(about.number),
-        excuse: this.#truth.misled() ?? this.#truth.poorlyConnected(about.number),
+        excuse: this.#truth.findMisledNode() ?? this.#truth.poorlyConnected(about.number),
       })
     }
   }
@@ -319,7 +323,7 @@ export class MeshWorld {
     isFirstStore: boolean,
   ): Partial<MeshOptions> {
     // A node that has lost its disk only joins, and takes no part in the bootstrap.
-    const isFounding = isFirstStore && !isFounder
+    const joinsBootstrap = isFirstStore && !isFounder
     return {
       zone,
       profile: this.#plan.profile,
@@ -331,13 +335,13 @@ export class MeshWorld {
       },
       goneAfterMs: this.#plan.tasks === undefined ? DEFAULT_MEMBERSHIP_OPTIONS.goneAfterMs : GONE_AFTER_MS,
       join: isFounder && isFirstStore ? [] : addresses.filter((_, each) => each !== number),
-      ...(isFounding && expect !== undefined ? { expect } : {}),
+      ...(joinsBootstrap && expect !== undefined ? { expect } : {}),
     }
   }
 
   async #until(what: string, predicate: () => boolean, limitMs: number): Promise<void> {
     if (!(await this.#runUntil(predicate, limitMs))) {
-      throw new Error(`${what}: not within ${limitMs} virtual ms\n${this.#report()}`)
+      throw new Error(`${what}: not within ${limitMs} virtual ms\n${this.#describeViews()}`)
     }
   }
 
@@ -353,7 +357,7 @@ export class MeshWorld {
     return met || predicate()
   }
 
-  #report(): string {
+  #describeViews(): string {
     return this.#nodes
       .map(({ name, isUp, membership, store }) => {
         const states = membership?.view.stores.map(each => `${each.node}.${each.boot}${each.state[0]}`)

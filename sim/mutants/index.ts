@@ -3,13 +3,13 @@
  */
 
 import { runSeed } from '../world.ts'
-import { LYING_DISKS } from './lying-disks.ts'
+import { STORAGE_MUTANTS } from './lying-disks.ts'
 import type { Mutant } from './mutant.ts'
-import { PATCHED_ROOMS } from './patched-rooms.ts'
+import { ENGINE_MUTANTS } from './patched-rooms.ts'
 
-export const MUTANTS: readonly Mutant[] = [...LYING_DISKS, ...PATCHED_ROOMS]
+export const MUTANTS: readonly Mutant[] = [...STORAGE_MUTANTS, ...ENGINE_MUTANTS]
 
-interface Hunted {
+interface MutantResult {
   readonly mutant: Mutant
   readonly found: { readonly seed: number; readonly by: string } | undefined
 }
@@ -33,9 +33,9 @@ export async function* hunt(
   { seed: first, seeds, minutes }: HuntOptions,
   mutants: readonly Mutant[] = MUTANTS,
   runner: Runner = runSeed,
-): AsyncGenerator<Hunted> {
+): AsyncGenerator<MutantResult> {
   for (const mutant of mutants) {
-    let found: Hunted['found']
+    let found: MutantResult['found']
     for (let seed = first; seed < first + seeds && found === undefined; seed++) {
       const run = { seed, minutes: mutant.minutes ?? minutes, mix: mutant.mix }
       const [by] = (await runner({ ...run, mutant })).faults

@@ -3,10 +3,10 @@
 import type { Store, StoreOp } from '../../src/ports/store.ts'
 import type { Mutant, MutantPorts } from './mutant.ts'
 
-const T = 0x74
-const J = 0x6a
+const RECORD_KEY_PREFIX = 0x74
+const JOURNAL_KEY_PREFIX = 0x6a
 
-function lying(
+function storageMutant(
   name: string,
   breaks: string,
   write: (store: Store, ports: MutantPorts) => Store['write'],
@@ -16,12 +16,12 @@ function lying(
     name,
     breaks,
     mix,
-    apply: ports => ({ store: store => wrapped(store, write(store, ports)), undo: () => {} }),
+    apply: ports => ({ store: store => wrapStore(store, write(store, ports)), undo: () => {} }),
   }
 }
 
 /** Wraps a store, replacing its `write` and optionally its `cursor` method. */
-function wrapped(
+function wrapStore(
   store: Store,
   write: Store['write'],
   cursor: Store['cursor'] = options => store.cursor(options),
@@ -40,8 +40,8 @@ function wrapped(
   }
 }
 
-export const LYING_DISKS: readonly Mutant[] = [
-  lying(
+export const STORAGE_MUTANTS: readonly Mutant[] = [
+  storageMutant(
     'ack-before-sync',
     'a commit is acknowledged when it was handed to the disk',
     store => (ops, options) => {
@@ -51,8 +51,8 @@ export const LYING_DISKS: readonly Mutant[] = [
       return Promise.resolve()
     },
   ),
-  lying('no-sync', 'nothing is ever synced', store => ops => store.write(ops, { sync: false })),
-  lying(
+  storageMutant('no-sync', 'nothing is ever synced', store => ops => store.write(ops, { sync: false })),
+  storageMutant(
     'failed-sync-ignored',
     'an fsync that failed is taken for one that did not',
     store => {
@@ -60,38 +60,38 @@ export const LYING_DISKS: readonly Mutant[] = [
     },
     'disk',
   ),
-  lying(
+  storageMutant(
     'spill-forgets',
     'now and then a spill leaves a record out',
     (store, { random }) =>
       (ops, options) => {
         return store.write(
-          ops.filter(op => op.key[0] !== T || op.type === 'del' || random.float() < 0.9),
+          ops.filter(op => op.key[0] !== RECORD_KEY_PREFIX || op.type === 'del' || random.float() < 0.9),
           options,
         )
       },
   ),
-  lying('journal-dropped-early', 'the journal goes before its records are in the index', store => {
+  storageMutant('journal-dropped-early', 'the journal goes before its records are in the index', store => {
     // Buffer index records in memory until there are many, like a cache that ignores fsync.
     const later: StoreOp[] = []
     return async (ops, options) => {
       const now: StoreOp[] = []
       for (const op of ops) {
         // Copy the record, because the caller reuses its buffers once the write resolves.
-        if (op.key[0] !== T) now.push(op)
+        if (op.key[0] !== RECORD_KEY_PREFIX) now.push(op)
         else later.push(op.type === 'put' ? { ...op, key: op.key.slice(), value: op.value.slice() } : op)
       }
       await store.write(now, options)
       if (later.length > 400) await store.write(later.splice(0), options)
     }
   }),
-  lying(
+  storageMutant(
     'torn-in-the-middle',
     'now and then an acknowledged commit is cut short on the disk',
     (store, { random }) =>
       (ops, options) => {
         const torn = ops.map(op =>
-          isBlob(op) && random.float() < 0.002 ? { ...op, value: op.value.slice(0, -3) } : op,
+          isJournalPut(op) && random.float() < 0.002 ? { ...op, value: op.value.slice(0, -3) } : op,
         )
         return store.write(torn, options)
       },
@@ -102,12 +102,12 @@ export const LYING_DISKS: readonly Mutant[] = [
     mix: 'crash',
     apply: () => ({
       store: store =>
-        wrapped(
+        wrapStore(
           store,
           (ops, options) => store.write(ops, options),
           options => {
             const cursor = store.cursor(options)
-            if (options.gte[0] !== J) return cursor
+            if (options.gte[0] !== JOURNAL_KEY_PREFIX) return cursor
             let pages = 0
             return { ...cursor, next: async max => (pages++ === 0 ? cursor.next(max) : []) }
           },
@@ -117,6 +117,6 @@ export const LYING_DISKS: readonly Mutant[] = [
   },
 ]
 
-function isBlob(op: StoreOp): op is Extract<StoreOp, { type: 'put' }> {
-  return op.type === 'put' && op.key[0] === J
+function isJournalPut(op: StoreOp): op is Extract<StoreOp, { type: 'put' }> {
+  return op.type === 'put' && op.key[0] === JOURNAL_KEY_PREFIX
 }

@@ -17,9 +17,9 @@ import { Definition } from '../../src/model/task/definition.ts'
 import { type Run, TaskRecord } from '../../src/model/task/record.ts'
 import { MESSAGE } from '../../src/model/wire/frame.ts'
 import type { Mutant } from './mutant.ts'
-import { patched, together } from './patched.ts'
+import { combineMutants, patched } from './patched.ts'
 
-export const PATCHED_ROOMS: readonly Mutant[] = [
+export const ENGINE_MUTANTS: readonly Mutant[] = [
   patched(
     'replay-trusts-index',
     'replay takes a record of the index for one that has all of the journal',
@@ -107,7 +107,7 @@ export const PATCHED_ROOMS: readonly Mutant[] = [
     () => () => 1,
     'all',
   ),
-  together('cancel-in-memory', 'a cancel is journaled as a known request only', 'crash', [
+  combineMutants('cancel-in-memory', 'a cancel is journaled as a known request only', 'crash', [
     patched('updated', '', TaskStore.prototype, 'updated', updated => {
       return function (this: unknown, ...args) {
         const [record, update] = args as [TaskRecord, Update]
@@ -151,7 +151,7 @@ export const PATCHED_ROOMS: readonly Mutant[] = [
     'covers',
     () => {
       return function (this: unknown, ...args) {
-        return (args[1] as number) < (this as DueLoader<Run>).reachedTo
+        return (args[1] as number) < (this as DueLoader<Run>).loadedUntil
       }
     },
     'calm',
@@ -180,7 +180,7 @@ export const PATCHED_ROOMS: readonly Mutant[] = [
       return function (this: unknown, ...args) {
         const isOutcome = args[0] === MESSAGE.outcomes
         const [credit] = isOutcome && random.float() < 0.05 ? (this as Connection).credits.values() : []
-        if (credit !== undefined) credit.taken.used++
+        if (credit !== undefined) credit.usage.used++
         return handleMessage.apply(this, args)
       }
     },
@@ -232,20 +232,25 @@ type Connection = WorkerConnection<DueRun>
 /** A mutant that makes a one-off task wait for its full delay again after a restart. */
 function remainingDelay(): Mutant {
   const startedAt = new WeakMap<object, number>()
-  return together('remaining-delay-stored', 'what is kept of an instant is how far it lies ahead', 'crash', [
-    patched('start', '', RecordTimers.prototype, 'start', (start, { clock }) => {
-      return function (this: unknown) {
-        startedAt.set(this as object, clock.now())
-        return start.call(this)
-      }
-    }),
-    patched('arm', '', RecordTimers.prototype, 'arm', arm => {
-      return function (this: unknown, ...args) {
-        const [record, at] = args as [TaskRecord, number]
-        const { madeAt, recurring } = record.definition
-        const lostMs = Math.max(0, (startedAt.get(this as object) ?? 0) - madeAt)
-        return arm.call(this, record, recurring || record.runs.length > 0 ? at : at + lostMs)
-      }
-    }),
-  ])
+  return combineMutants(
+    'remaining-delay-stored',
+    'what is kept of an instant is how far it lies ahead',
+    'crash',
+    [
+      patched('start', '', RecordTimers.prototype, 'start', (start, { clock }) => {
+        return function (this: unknown) {
+          startedAt.set(this as object, clock.now())
+          return start.call(this)
+        }
+      }),
+      patched('arm', '', RecordTimers.prototype, 'arm', arm => {
+        return function (this: unknown, ...args) {
+          const [record, at] = args as [TaskRecord, number]
+          const { madeAt, recurring } = record.definition
+          const lostMs = Math.max(0, (startedAt.get(this as object) ?? 0) - madeAt)
+          return arm.call(this, record, recurring || record.runs.length > 0 ? at : at + lostMs)
+        }
+      }),
+    ],
+  )
 }

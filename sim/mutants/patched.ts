@@ -29,7 +29,7 @@ export function patched<Target extends object>(
 }
 
 /** Combines several patches into one mutant. */
-export function together(name: string, breaks: string, mix: string, parts: readonly Mutant[]): Mutant {
+export function combineMutants(name: string, breaks: string, mix: string, parts: readonly Mutant[]): Mutant {
   return {
     name,
     breaks,

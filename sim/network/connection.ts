@@ -3,9 +3,9 @@
  * independently, through a reset or a timeout. This makes one-way partitions and crashes during a partition realistic.
  */
 
-import type { DisconnectReason, Plane } from '../../src/ports/network.ts'
+import type { DisconnectReason, NetworkChannel } from '../../src/ports/network.ts'
 import type { Random } from '../../src/ports/random.ts'
-import type { EndWatcher, HostedNetwork, SimulatedHost, Socket } from './host.ts'
+import type { CloseListener, HostedNetwork, SimulatedHost, Socket } from './host.ts'
 import { type LinkState, SILENCE_MS } from './link.ts'
 import { Pipe } from './pipe.ts'
 
@@ -26,12 +26,12 @@ export class ConnectionEnd implements Socket {
   /** The address that this side dialled; undefined if the peer dialled. */
   readonly address: string | undefined
   state: Socket['state'] = 'opening'
-  readonly watchers = new Set<EndWatcher>()
+  readonly watchers = new Set<CloseListener>()
   #link: LinkState | undefined
   #linkVersion = -1
   readonly #pipe = new Pipe(this)
-  #silence: { cancel(): void } | undefined
-  #isGhost = false
+  #silenceTimer: { cancel(): void } | undefined
+  #isHalfOpen = false
 
   constructor(holder: HostedNetwork, address: string | undefined) {
     this.holder = holder
@@ -69,19 +69,19 @@ export class ConnectionEnd implements Socket {
     this.other.#flush()
   }
 
-  send(plane: Plane, frame: Uint8Array): boolean {
+  send(plane: NetworkChannel, frame: Uint8Array): boolean {
     return this.state === 'open' && this.#pipe.send(plane, frame)
   }
 
   /** Closes this end, and optionally sends a reset to the peer. The caller emits the local `disconnected` event. */
-  close(tell: boolean): void {
+  close(sendsReset: boolean): void {
     if (this.state === 'closed') return
     this.state = 'closed'
-    this.#silence?.cancel()
+    this.#silenceTimer?.cancel()
     this.#pipe.close()
     for (const watcher of this.watchers) watcher.connectionEnded()
     this.watchers.clear()
-    if (!tell || this.other.state === 'closed') return
+    if (!sendsReset || this.other.state === 'closed') return
     // Closing does not wait for packets in flight, so the reset may overtake them.
     const { clock } = this.host.switch
     const isOrderly = this.randomOf('close').float() < 0.5
@@ -96,13 +96,13 @@ export class ConnectionEnd implements Socket {
       this.other.host,
       this.host,
       () => this.state === 'closed',
-      () => this.#lost('reset'),
+      () => this.#onConnectionLost('reset'),
     )
   }
 
   /** Marks the connection as half-open: the peer's host lost power and will send nothing more. */
-  becomeGhost(): void {
-    this.#isGhost = true
+  markHalfOpen(): void {
+    this.#isHalfOpen = true
     this.linkChanged()
   }
 
@@ -111,13 +111,13 @@ export class ConnectionEnd implements Socket {
     if (this.state !== 'open') return
     const wasClogged = this.#link?.isClogged === true
     const { isBlocked } = this.link
-    const isSilent = this.#isGhost || isBlocked || this.other.link.isBlocked
+    const isSilent = this.#isHalfOpen || isBlocked || this.other.link.isBlocked
     if (!isSilent) {
-      this.#silence?.cancel()
-      this.#silence = undefined
-    } else if (this.#silence === undefined) {
+      this.#silenceTimer?.cancel()
+      this.#silenceTimer = undefined
+    } else if (this.#silenceTimer === undefined) {
       const { clock } = this.host.switch
-      this.#silence = clock.setTimer(SILENCE_MS + this.randomOf('silence').float() * 1000, () =>
+      this.#silenceTimer = clock.setTimer(SILENCE_MS + this.randomOf('silence').float() * 1000, () =>
         this.timedOut(),
       )
     }
@@ -128,10 +128,10 @@ export class ConnectionEnd implements Socket {
 
   /** Drops the connection because the peer has stopped responding. */
   timedOut(): void {
-    this.#lost('timeout')
+    this.#onConnectionLost('timeout')
   }
 
-  #lost(why: DisconnectReason): void {
+  #onConnectionLost(why: DisconnectReason): void {
     const { process } = this.holder
     process.deliver(() => {
       if (this.state !== 'closed') this.holder.lost(this, why)

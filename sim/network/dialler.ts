@@ -6,7 +6,7 @@
 
 import type { Timer } from '../../src/ports/clock.ts'
 import type { DialFailure } from '../../src/ports/network.ts'
-import type { EndWatcher, HostedNetwork, Socket } from './host.ts'
+import type { CloseListener, HostedNetwork, Socket } from './host.ts'
 
 const DIAL = {
   /** A dial fails if it gets no response within this time. */
@@ -18,16 +18,16 @@ const DIAL = {
   synAgainMs: 1000,
 } as const
 
-export interface DiallerHolder extends HostedNetwork {
+export interface DiallerOwner extends HostedNetwork {
   /** Called after a successful handshake. Returns the existing connection to the peer, or a new one. */
-  meet(listener: HostedNetwork, address: string): Socket
+  establishConnection(listener: HostedNetwork, address: string): Socket
   dialFailed(address: string, why: DialFailure): void
 }
 
-export class Dialler implements EndWatcher {
+export class Dialler implements CloseListener {
   /** True until a dial succeeds, or fails for a reason other than a timeout. */
   isSought = true
-  readonly #holder: DiallerHolder
+  readonly #holder: DiallerOwner
   readonly #address: string
   #timer: Timer | undefined
   #failures = 0
@@ -36,10 +36,10 @@ export class Dialler implements EndWatcher {
   #end: Socket | undefined
   #isCancelled = false
 
-  constructor(holder: DiallerHolder, address: string) {
+  constructor(holder: DiallerOwner, address: string) {
     this.#holder = holder
     this.#address = address
-    this.#after(0)
+    this.#scheduleDial(0)
   }
 
   cancel(): void {
@@ -55,7 +55,7 @@ export class Dialler implements EndWatcher {
     this.#backOff()
   }
 
-  #after(delayMs: number): void {
+  #scheduleDial(delayMs: number): void {
     this.#timer?.cancel()
     this.#timer = this.#holder.process.clock.setTimer(delayMs, () => this.#dial())
   }
@@ -63,7 +63,9 @@ export class Dialler implements EndWatcher {
   #backOff(): void {
     const most = Math.min(DIAL.backoffMs * 2 ** this.#failures, DIAL.backoffMsMax)
     const { host } = this.#holder
-    this.#after(most * (0.5 + 0.5 * host.switch.randomOf(host.address, this.#address, 'backoff').float()))
+    this.#scheduleDial(
+      most * (0.5 + 0.5 * host.switch.randomOf(host.address, this.#address, 'backoff').float()),
+    )
   }
 
   #dial(): void {
@@ -73,7 +75,7 @@ export class Dialler implements EndWatcher {
     const isOver = (): boolean => round !== this.#round || process.isDead
     const fail = (why: DialFailure): void => {
       process.deliver(() => {
-        if (!isOver()) this.#failed(why)
+        if (!isOver()) this.#onDialFailed(why)
       })
     }
     host.traffic.dials++
@@ -82,44 +84,45 @@ export class Dialler implements EndWatcher {
       fail(target === undefined ? 'unreachable' : 'timeout'),
     )
     if (target === undefined) return
-    const answer = (then: () => void): void => theSwitch.packet('handshake', target, host, isOver, then)
-    const ask = (then: () => void, againMs?: number): void =>
+    const sendResponse = (then: () => void): void => theSwitch.packet('handshake', target, host, isOver, then)
+    const sendRequest = (then: () => void, againMs?: number): void =>
       theSwitch.packet('handshake', host, target, isOver, () => target.isOn && then(), againMs)
-    const refuse = (): void => answer(() => fail('refused'))
+    const refuse = (): void => sendResponse(() => fail('refused'))
 
     const syn = (): void => {
       const { listener } = target
       // The kernel responds to a SYN even while the process is paused.
       if (listener === undefined) refuse()
-      else answer(() => process.deliver(() => ask(() => noise(listener))))
+      else sendResponse(() => process.deliver(() => sendRequest(() => noise(listener))))
     }
     const noise = (listener: HostedNetwork): void => {
       if (target.listener !== listener) refuse()
-      else listener.process.deliver(() => answer(() => process.deliver(() => met(listener))))
+      else
+        listener.process.deliver(() => sendResponse(() => process.deliver(() => finishHandshake(listener))))
     }
-    const met = (listener: HostedNetwork): void => {
+    const finishHandshake = (listener: HostedNetwork): void => {
       if (isOver()) return
       const { self, secret } = this.#holder
-      if (listener.self === self || listener.secret !== secret) this.#failed('rejected')
-      else if (!listener.isListening) this.#failed('refused')
-      else this.#met(listener)
+      if (listener.self === self || listener.secret !== secret) this.#onDialFailed('rejected')
+      else if (!listener.isListening) this.#onDialFailed('refused')
+      else this.#onHandshakeDone(listener)
     }
-    ask(syn, DIAL.synAgainMs)
+    sendRequest(syn, DIAL.synAgainMs)
   }
 
-  #met(listener: HostedNetwork): void {
+  #onHandshakeDone(listener: HostedNetwork): void {
     this.#round++
     this.isSought = false
     this.#timer?.cancel()
     this.#failures = 0
-    this.#end = this.#holder.meet(listener, this.#address)
+    this.#end = this.#holder.establishConnection(listener, this.#address)
     // A `connected` listener may have cancelled this dialler or closed the connection.
     if (this.#isCancelled) return
     if (this.#end.state === 'closed') this.connectionEnded()
     else this.#end.watchers.add(this)
   }
 
-  #failed(why: DialFailure): void {
+  #onDialFailed(why: DialFailure): void {
     this.#round++
     if (why !== 'timeout') this.isSought = false
     this.#backOff()

@@ -4,7 +4,7 @@
  */
 
 import { invariant } from '../../src/errors.ts'
-import type { DisconnectReason, Plane } from '../../src/ports/network.ts'
+import type { DisconnectReason, NetworkChannel } from '../../src/ports/network.ts'
 import type { Random } from '../../src/ports/random.ts'
 import type { SimulatedProcess } from '../process.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
@@ -41,25 +41,25 @@ export interface Socket {
   readonly peer: string
   readonly state: 'opening' | 'open' | 'closed'
   readonly link: LinkState
-  readonly watchers: Set<EndWatcher>
+  readonly watchers: Set<CloseListener>
   randomOf(purpose: string): Random
   open(): void
-  send(plane: Plane, frame: Uint8Array): boolean
+  send(plane: NetworkChannel, frame: Uint8Array): boolean
   close(sendsReset: boolean): void
   resetByPeer(): void
-  becomeGhost(): void
+  markHalfOpen(): void
   linkChanged(): void
   timedOut(): void
 }
 
 /** Called when a connection has ended, to dial again. */
-export interface EndWatcher {
+export interface CloseListener {
   connectionEnded(): void
 }
 
 /** Receives the subscription changes and topic messages of peers. */
 interface TopicReceiver {
-  told(end: Socket, topic: string, isWanted: boolean): void
+  onSubscription(end: Socket, topic: string, isWanted: boolean): void
   received(topic: string, bytes: Uint8Array): void
 }
 
@@ -69,20 +69,20 @@ export interface HostedNetwork {
   readonly secret: string
   readonly process: SimulatedProcess
   readonly host: SimulatedHost
-  readonly creditBytes: Readonly<Record<Plane, number>>
+  readonly creditBytes: Readonly<Record<NetworkChannel, number>>
   readonly topics: TopicReceiver
   /** Whether the network is running and accepts inbound connections. */
   readonly isListening: boolean
   /** False once the network has stopped or its process has died. */
   readonly isUp: boolean
   readonly ends: Iterable<Socket>
-  endWith(peer: string): Socket | undefined
+  socketTo(peer: string): Socket | undefined
   /** Registers an inbound socket whose final handshake packet is still in flight. */
   expect(end: Socket): void
   // The following are called inside the process.
   accept(end: Socket): void
-  received(end: Socket, plane: Plane, frame: Uint8Array): void
-  hasRoom(end: Socket, plane: Plane): void
+  received(end: Socket, plane: NetworkChannel, frame: Uint8Array): void
+  onDrained(end: Socket, plane: NetworkChannel): void
   lost(end: Socket, why: DisconnectReason): void
 }
 
@@ -97,7 +97,7 @@ export class SimulatedHost {
   #network: HostedNetwork | undefined
   #isOn = true
   /** The peers' sockets that were left half-open when this host lost power. */
-  #ghosts: Socket[] = []
+  #halfOpenSockets: Socket[] = []
 
   constructor(theSwitch: Switch, name: string) {
     this.#switch = theSwitch
@@ -126,9 +126,9 @@ export class SimulatedHost {
   }
 
   /** Cuts the host's power. The given peer sockets stay half-open. */
-  powerOff(ghosts: Iterable<Socket>): void {
+  powerOff(halfOpen: Iterable<Socket>): void {
     this.#isOn = false
-    this.#ghosts.push(...ghosts)
+    this.#halfOpenSockets.push(...halfOpen)
   }
 
   /** Powers the host on. It then resets the connections from before the power failure. */
@@ -136,9 +136,9 @@ export class SimulatedHost {
     if (this.#isOn) return
     this.#isOn = true
     const { clock } = this.#switch
-    for (const ghost of this.#ghosts.splice(0)) {
-      if (ghost.state === 'closed') continue
-      clock.setTimer(ghost.randomOf('keepalive').float() * KEEPALIVE_MS, () => ghost.resetByPeer())
+    for (const socket of this.#halfOpenSockets.splice(0)) {
+      if (socket.state === 'closed') continue
+      clock.setTimer(socket.randomOf('keepalive').float() * KEEPALIVE_MS, () => socket.resetByPeer())
     }
   }
 

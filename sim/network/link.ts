@@ -37,7 +37,7 @@ export const WAN: LinkConditions = { ...LAN, latencyMs: 40, jitterMs: 4, loss: 0
 export const LATE_MS_MAX = 3000
 
 /** The effect of one fault on a link. Effects of concurrent faults are combined. */
-export interface Disturbance {
+export interface LinkFault {
   /** Drops all new packets. Packets already in flight still arrive. */
   readonly cut?: boolean
   /** Holds all packets until the fault ends. */
@@ -57,16 +57,16 @@ export interface LinkState extends LinkConditions {
   readonly isBlocked: boolean
 }
 
-export function disturbed(base: LinkConditions, disturbances: readonly Disturbance[]): LinkState {
+export function applyLinkFaults(base: LinkConditions, disturbances: readonly LinkFault[]): LinkState {
   const slower = disturbances.reduce((factor, each) => factor * (each.slower ?? 1), 1)
   const isCut = disturbances.some(each => each.cut === true)
   const isClogged = disturbances.some(each => each.clog === true)
   return {
     latencyMs: base.latencyMs * slower,
     jitterMs: base.jitterMs * slower,
-    loss: together(base.loss, disturbances, 'loss'),
-    duplicate: together(base.duplicate, disturbances, 'duplicate'),
-    late: together(base.late, disturbances, 'late'),
+    loss: combinedProbability(base.loss, disturbances, 'loss'),
+    duplicate: combinedProbability(base.duplicate, disturbances, 'duplicate'),
+    late: combinedProbability(base.late, disturbances, 'late'),
     bytesPerMs: disturbances.reduce(
       (least, each) => Math.min(least, each.bytesPerMs ?? least),
       base.bytesPerMs,
@@ -87,9 +87,9 @@ export function latencyOf(link: LinkConditions, random: Random): number {
 }
 
 /** Combines the probabilities of independent causes. */
-function together(
+function combinedProbability(
   base: number,
-  disturbances: readonly Disturbance[],
+  disturbances: readonly LinkFault[],
   what: 'loss' | 'duplicate' | 'late',
 ): number {
   return 1 - disturbances.reduce((none, each) => none * (1 - (each[what] ?? 0)), 1 - base)
@@ -99,4 +99,4 @@ function together(
 export const SILENCE_MS = 15_000
 
 /** A lost packet is retransmitted after `firstMs`. The delay doubles up to `mostMs`. */
-export const RETRANSMISSION = { firstMs: 200, mostMs: 3200 } as const
+export const RETRANSMISSION = { firstMs: 200, maxMs: 3200 } as const

@@ -9,7 +9,7 @@
 
 import { CopyBuffers } from '../../src/lib/bytes.ts'
 import { Deque } from '../../src/lib/deque.ts'
-import type { Plane } from '../../src/ports/network.ts'
+import type { NetworkChannel } from '../../src/ports/network.ts'
 import { streamOf } from '../../src/ports/random.ts'
 import type { Socket } from './host.ts'
 import { LATE_MS_MAX, type LinkState, latencyOf, RETRANSMISSION, SILENCE_MS } from './link.ts'
@@ -18,7 +18,7 @@ import { FRAME_OVERHEAD_BYTES } from './traffic.ts'
 const copies = new CopyBuffers(16 * 1024)
 
 interface Frame {
-  readonly plane: Plane
+  readonly plane: NetworkChannel
   readonly bytes: Uint8Array
   readonly sentAt: number
 }
@@ -27,9 +27,9 @@ class Credit {
   /** Sent bytes for which the receiver has not returned credit yet. */
   inFlightBytes = 0
   /** Whether a send was rejected, so that the sender waits for a `drained` event. */
-  isWanted = false
+  isSenderBlocked = false
   /** Bytes that the receiver has consumed since it last returned credit. */
-  takenBytes = 0
+  consumedBytes = 0
 }
 
 export class Pipe {
@@ -41,12 +41,12 @@ export class Pipe {
     calls: new Credit(),
   }
   /** Frames in flight. Each arrival timer takes the oldest frame, so rounding of times cannot reorder them. */
-  readonly #flying = new Deque<Frame>()
+  readonly #inFlight = new Deque<Frame>()
   /** Frames that wait for a retransmission, a blocked link or a socket that is still opening. */
   readonly #waiting = new Deque<Frame>()
   #waitingSince = 0
-  #againMs: number = RETRANSMISSION.firstMs
-  #again: { cancel(): void } | undefined
+  #retransmitMs: number = RETRANSMISSION.firstMs
+  #retransmitTimer: { cancel(): void } | undefined
   /** When the present transfer ends, for links with a limited bandwidth. */
   #wireFreeAt = 0
   /** Arrival time of the last frame in flight. */
@@ -56,11 +56,11 @@ export class Pipe {
     this.#end = end
   }
 
-  send(plane: Plane, bytes: Uint8Array): boolean {
+  send(plane: NetworkChannel, bytes: Uint8Array): boolean {
     const { holder, host, link } = this.#end
     const credit = this.#credits[plane]
     if (credit.inFlightBytes + bytes.length > holder.creditBytes[plane]) {
-      credit.isWanted = true
+      credit.isSenderBlocked = true
       return false
     }
     host.traffic.sent(plane, bytes.length)
@@ -69,7 +69,7 @@ export class Pipe {
       return true
     }
     credit.inFlightBytes += bytes.length
-    const frame = { plane, bytes: copies.of(bytes), sentAt: host.switch.clock.monotonic() }
+    const frame = { plane, bytes: copies.copy(bytes), sentAt: host.switch.clock.monotonic() }
     if (this.#waiting.length > 0 || !this.#transmit(frame)) this.#wait(frame)
     return true
   }
@@ -78,19 +78,19 @@ export class Pipe {
   flush(): void {
     while (this.#waiting.length > 0) {
       if (!this.#transmit(this.#waiting.peek() as Frame)) {
-        this.#sendAgainLater()
+        this.#scheduleRetransmit()
         return
       }
       this.#waiting.shift()
       this.#waitingSince = this.#end.host.switch.clock.monotonic()
-      this.#againMs = RETRANSMISSION.firstMs
+      this.#retransmitMs = RETRANSMISSION.firstMs
     }
-    this.#again?.cancel()
-    this.#again = undefined
+    this.#retransmitTimer?.cancel()
+    this.#retransmitTimer = undefined
   }
 
   close(): void {
-    this.#again?.cancel()
+    this.#retransmitTimer?.cancel()
     this.#waiting.clear()
   }
 
@@ -113,43 +113,43 @@ export class Pipe {
     if (this.arrivesAt - silentFrom >= SILENCE_MS)
       clock.setTimer(silentFrom + SILENCE_MS - now, () => other.timedOut())
     host.switch.onInFlight?.(frame.sentAt, this.arrivesAt)
-    this.#flying.push(frame)
-    clock.setTimer(this.arrivesAt - now, () => this.#arrive(this.#flying.shift() as Frame, link))
+    this.#inFlight.push(frame)
+    clock.setTimer(this.arrivesAt - now, () => this.#arrive(this.#inFlight.shift() as Frame, link))
     return true
   }
 
   #wait(frame: Frame): void {
     if (this.#waiting.length === 0) {
       this.#waitingSince = this.#end.host.switch.clock.monotonic()
-      this.#againMs = RETRANSMISSION.firstMs
-      this.#sendAgainLater()
+      this.#retransmitMs = RETRANSMISSION.firstMs
+      this.#scheduleRetransmit()
     }
     this.#waiting.push(frame)
   }
 
-  #sendAgainLater(): void {
+  #scheduleRetransmit(): void {
     const { clock } = this.#end.host.switch
-    this.#again?.cancel()
-    this.#again = clock.setTimer(this.#againMs, () => {
-      this.#tellHeldUp()
+    this.#retransmitTimer?.cancel()
+    this.#retransmitTimer = clock.setTimer(this.#retransmitMs, () => {
+      this.#reportDelay()
       this.flush()
       const isStuck = this.#waiting.length > 0 && clock.monotonic() - this.#waitingSince >= SILENCE_MS
       if (isStuck) this.#end.timedOut()
     })
-    this.#againMs = Math.min(this.#againMs * 2, RETRANSMISSION.mostMs)
+    this.#retransmitMs = Math.min(this.#retransmitMs * 2, RETRANSMISSION.maxMs)
   }
 
-  #tellHeldUp(): void {
+  #reportDelay(): void {
     const { host, other, link } = this.#end
     const oldest = this.#waiting.peek()
     if (oldest === undefined || link.loss === 0) return
-    host.switch.onInFlight?.(oldest.sentAt, host.switch.clock.monotonic() + this.#againMs)
+    host.switch.onInFlight?.(oldest.sentAt, host.switch.clock.monotonic() + this.#retransmitMs)
     host.switch.onHeldUp?.(host, other.host, host.switch.clock.monotonic() - oldest.sentAt)
   }
 
   /** `link` is the link's state at the time when the frame was sent. */
   #arrive({ plane, bytes }: Frame, link: LinkState): void {
-    if (plane !== 'liveness') return this.#deliver(plane, bytes, () => this.#taken(plane, bytes.length))
+    if (plane !== 'liveness') return this.#deliver(plane, bytes, () => this.#onConsumed(plane, bytes.length))
     const { clock } = this.#end.host.switch
     const random = this.#end.randomOf('reordering')
     const maybeLate = (deliver: () => void): void => {
@@ -161,7 +161,7 @@ export class Pipe {
     if (again !== undefined) maybeLate(() => this.#deliver(plane, again))
   }
 
-  #deliver(plane: Plane, bytes: Uint8Array, taken?: () => void): void {
+  #deliver(plane: NetworkChannel, bytes: Uint8Array, taken?: () => void): void {
     const { other } = this.#end
     other.holder.process.deliver(() => {
       if (other.state !== 'open') return
@@ -171,25 +171,25 @@ export class Pipe {
     })
   }
 
-  #taken(plane: Plane, bytes: number): void {
+  #onConsumed(plane: NetworkChannel, bytes: number): void {
     const { holder, other, host } = this.#end
     const credit = this.#credits[plane]
-    credit.takenBytes += bytes
-    if (credit.takenBytes < holder.creditBytes[plane] / 2) return
-    const announced = credit.takenBytes
-    credit.takenBytes = 0
+    credit.consumedBytes += bytes
+    if (credit.consumedBytes < holder.creditBytes[plane] / 2) return
+    const announced = credit.consumedBytes
+    credit.consumedBytes = 0
     const isOver = (): boolean => this.#end.state === 'closed' || other.state === 'closed'
     host.switch.packet('credit', other.host, host, isOver, () => this.#release(plane, announced))
   }
 
-  #release(plane: Plane, bytes: number): void {
+  #release(plane: NetworkChannel, bytes: number): void {
     const { holder } = this.#end
     const credit = this.#credits[plane]
     credit.inFlightBytes -= bytes
-    if (!credit.isWanted || credit.inFlightBytes > holder.creditBytes[plane] / 2) return
-    credit.isWanted = false
+    if (!credit.isSenderBlocked || credit.inFlightBytes > holder.creditBytes[plane] / 2) return
+    credit.isSenderBlocked = false
     holder.process.deliver(() => {
-      if (this.#end.state === 'open') holder.hasRoom(this.#end, plane)
+      if (this.#end.state === 'open') holder.onDrained(this.#end, plane)
     })
   }
 }

@@ -8,10 +8,10 @@ import { type Random, streamOf } from '../../src/ports/random.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
 import { type PacketKind, SimulatedHost, type Switch } from './host.ts'
 import {
-  type Disturbance,
-  disturbed,
+  applyLinkFaults,
   LAN,
   type LinkConditions,
+  type LinkFault,
   type LinkState,
   latencyOf,
   RETRANSMISSION,
@@ -25,7 +25,7 @@ export interface SwitchOptions {
 interface Rule {
   readonly from: ReadonlySet<SimulatedHost>
   readonly to: ReadonlySet<SimulatedHost>
-  readonly disturbance: Disturbance
+  readonly disturbance: LinkFault
 }
 
 export class SimulatedSwitch implements Switch {
@@ -70,7 +70,7 @@ export class SimulatedSwitch implements Switch {
   /**
    * Applies a fault to all links from the hosts in `from` to the hosts in `to`. Returns a function that ends the fault.
    */
-  disturb(from: Iterable<SimulatedHost>, to: Iterable<SimulatedHost>, disturbance: Disturbance): () => void {
+  disturb(from: Iterable<SimulatedHost>, to: Iterable<SimulatedHost>, disturbance: LinkFault): () => void {
     const rule = { from: new Set(from), to: new Set(to), disturbance }
     this.#rules.add(rule)
     this.#changed(rule)
@@ -100,11 +100,11 @@ export class SimulatedSwitch implements Switch {
 
   link(from: SimulatedHost, to: SimulatedHost): LinkState {
     const { conditions = LAN } = this.#options
-    const holding: Disturbance[] = []
+    const activeFaults: LinkFault[] = []
     for (const rule of this.#rules) {
-      if (rule.from.has(from) && rule.to.has(to)) holding.push(rule.disturbance)
+      if (rule.from.has(from) && rule.to.has(to)) activeFaults.push(rule.disturbance)
     }
-    return disturbed(typeof conditions === 'function' ? conditions(from, to) : conditions, holding)
+    return applyLinkFaults(typeof conditions === 'function' ? conditions(from, to) : conditions, activeFaults)
   }
 
   /** The random stream for one purpose on the link between two addresses. */
@@ -122,14 +122,14 @@ export class SimulatedSwitch implements Switch {
     to: SimulatedHost,
     isOver: () => boolean,
     arrive: () => void,
-    againMs: number = RETRANSMISSION.firstMs,
+    retransmitMs: number = RETRANSMISSION.firstMs,
   ): void {
     if (isOver()) return
     const link = this.link(from, to)
     const random = this.randomOf(from.address, to.address, kind)
     if (!from.isOn || link.isBlocked || (link.loss > 0 && random.float() < link.loss)) {
-      const nextMs = Math.min(againMs * 2, RETRANSMISSION.mostMs)
-      this.clock.setTimer(againMs, () => this.packet(kind, from, to, isOver, arrive, nextMs))
+      const nextMs = Math.min(retransmitMs * 2, RETRANSMISSION.maxMs)
+      this.clock.setTimer(retransmitMs, () => this.packet(kind, from, to, isOver, arrive, nextMs))
     } else {
       this.clock.setTimer(latencyOf(link, random), () => {
         if (!isOver()) arrive()

@@ -9,14 +9,14 @@ import { latencyOf } from './link.ts'
 
 export class SimulatedTopics implements Topics {
   readonly #network: HostedNetwork
-  readonly #wanted = new Set<string>()
+  readonly #subscriptions = new Set<string>()
   /**
    * The peers' subscriptions. They are keyed by socket, because a peer can subscribe over a new connection before its
    * old one is known to be closed.
    */
-  readonly #heard = new Map<Socket, Set<string>>()
+  readonly #peerSubscriptions = new Map<Socket, Set<string>>()
   /** The messages in flight on each socket, and the arrival time of the last one. */
-  readonly #flying = new WeakMap<
+  readonly #inFlight = new WeakMap<
     Socket,
     { arrivesAt: number; readonly messages: [topic: string, bytes: Uint8Array][] }
   >()
@@ -31,32 +31,32 @@ export class SimulatedTopics implements Topics {
   }
 
   subscribe(topic: string): void {
-    if (this.#wanted.has(topic)) return
-    this.#wanted.add(topic)
-    for (const end of this.#network.ends) this.#tell(end, topic)
+    if (this.#subscriptions.has(topic)) return
+    this.#subscriptions.add(topic)
+    for (const end of this.#network.ends) this.#sendSubscription(end, topic)
   }
 
   unsubscribe(topic: string): void {
-    if (!this.#wanted.delete(topic)) return
-    for (const end of this.#network.ends) this.#tell(end, topic)
+    if (!this.#subscriptions.delete(topic)) return
+    for (const end of this.#network.ends) this.#sendSubscription(end, topic)
   }
 
-  isHeard(topic: string): boolean {
-    for (const topics of this.#heard.values()) if (topics.has(topic)) return true
+  hasSubscribers(topic: string): boolean {
+    for (const topics of this.#peerSubscriptions.values()) if (topics.has(topic)) return true
     return false
   }
 
   publish(topic: string, bytes: Uint8Array): void {
     const copy = bytes.slice()
     for (const end of this.#network.ends) {
-      if (this.#heard.get(end)?.has(topic) !== true) continue
+      if (this.#peerSubscriptions.get(end)?.has(topic) !== true) continue
       const { link, other } = end
       const { clock } = end.host.switch
       const random = end.randomOf('topics')
       if (link.isBlocked || (link.loss > 0 && random.float() < link.loss)) continue
       const now = clock.monotonic()
-      const flying = this.#flying.get(end) ?? { arrivesAt: 0, messages: [] }
-      this.#flying.set(end, flying)
+      const flying = this.#inFlight.get(end) ?? { arrivesAt: 0, messages: [] }
+      this.#inFlight.set(end, flying)
       flying.arrivesAt = Math.max(flying.arrivesAt, now + latencyOf(link, random))
       flying.messages.push([topic, copy])
       clock.setTimer(flying.arrivesAt - now, () => {
@@ -70,34 +70,34 @@ export class SimulatedTopics implements Topics {
   // --- called by the network and by peers
 
   connected(end: Socket): void {
-    for (const topic of this.#wanted) this.#tell(end, topic)
+    for (const topic of this.#subscriptions) this.#sendSubscription(end, topic)
   }
 
   disconnected(end: Socket): void {
-    for (const topic of this.#heard.get(end) ?? []) this.told(end, topic, false)
-    this.#heard.delete(end)
+    for (const topic of this.#peerSubscriptions.get(end) ?? []) this.onSubscription(end, topic, false)
+    this.#peerSubscriptions.delete(end)
   }
 
-  told(end: Socket, topic: string, isWanted: boolean): void {
-    const before = this.isHeard(topic)
-    const topics = this.#heard.get(end) ?? new Set()
-    this.#heard.set(end, topics)
-    if (isWanted) topics.add(topic)
+  onSubscription(end: Socket, topic: string, isSubscribed: boolean): void {
+    const before = this.hasSubscribers(topic)
+    const topics = this.#peerSubscriptions.get(end) ?? new Set()
+    this.#peerSubscriptions.set(end, topics)
+    if (isSubscribed) topics.add(topic)
     else topics.delete(topic)
-    if (this.isHeard(topic) !== before) this.#events?.heard(topic, !before)
+    if (this.hasSubscribers(topic) !== before) this.#events?.subscribersChanged(topic, !before)
   }
 
   received(topic: string, bytes: Uint8Array): void {
-    if (this.#wanted.has(topic)) this.#events?.message(topic, bytes)
+    if (this.#subscriptions.has(topic)) this.#events?.message(topic, bytes)
   }
 
   /** Sends a subscription update to the peer. The update carries the subscription's state at the time of arrival. */
-  #tell(end: Socket, topic: string): void {
+  #sendSubscription(end: Socket, topic: string): void {
     const { other, host } = end
     const isOver = (): boolean => end.state === 'closed' || other.state === 'closed'
     host.switch.packet('subscription', host, other.host, isOver, () => {
-      const isWanted = this.#wanted.has(topic)
-      other.holder.process.deliver(() => other.holder.topics.told(other, topic, isWanted))
+      const isSubscribed = this.#subscriptions.has(topic)
+      other.holder.process.deliver(() => other.holder.topics.onSubscription(other, topic, isSubscribed))
     })
   }
 }

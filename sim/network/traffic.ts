@@ -1,6 +1,6 @@
 /** Traffic counters of one host, per channel and across process restarts. */
 
-import type { Plane } from '../../src/ports/network.ts'
+import type { NetworkChannel } from '../../src/ports/network.ts'
 
 /**
  * Protocol overhead of a single frame: IP 20, TCP with timestamps 32, Noise length and tag 18, yamux header 12.
@@ -8,7 +8,7 @@ import type { Plane } from '../../src/ports/network.ts'
  */
 export const FRAME_OVERHEAD_BYTES = 82
 
-interface PlaneTraffic {
+interface ChannelTraffic {
   sentFrames: number
   /** All byte counts include the protocol overhead. */
   sentBytes: number
@@ -19,32 +19,32 @@ interface PlaneTraffic {
 }
 
 export class Traffic {
-  readonly planes: Readonly<Record<Plane, PlaneTraffic>> = {
-    liveness: none(),
-    replication: none(),
-    bulk: none(),
-    calls: none(),
+  readonly planes: Readonly<Record<NetworkChannel, ChannelTraffic>> = {
+    liveness: zeroCounters(),
+    replication: zeroCounters(),
+    bulk: zeroCounters(),
+    calls: zeroCounters(),
   }
   /** Number of outgoing connection attempts. */
   dials = 0
 
-  sent(plane: Plane, bytes: number): void {
+  sent(plane: NetworkChannel, bytes: number): void {
     const traffic = this.planes[plane]
     traffic.sentFrames++
     traffic.sentBytes += bytes + FRAME_OVERHEAD_BYTES
   }
 
-  received(plane: Plane, bytes: number): void {
+  received(plane: NetworkChannel, bytes: number): void {
     const traffic = this.planes[plane]
     traffic.receivedFrames++
     traffic.receivedBytes += bytes + FRAME_OVERHEAD_BYTES
   }
 
-  lost(plane: Plane): void {
+  lost(plane: NetworkChannel): void {
     this.planes[plane].lostFrames++
   }
 }
 
-function none(): PlaneTraffic {
+function zeroCounters(): ChannelTraffic {
   return { sentFrames: 0, sentBytes: 0, receivedFrames: 0, receivedBytes: 0, lostFrames: 0 }
 }

@@ -26,7 +26,7 @@ export class Agenda {
   }
 
   /** Runs all events that are due up to the time `at`. */
-  until(at: number): void {
+  runUntil(at: number): void {
     for (let item = this.#heap[0]; item !== undefined && item.at <= at; item = this.#heap[0]) {
       this.#pop()
       this.now = item.at

@@ -9,35 +9,35 @@ import type { Mix } from './environment.ts'
 import type { Completion, Op, Start } from './history.ts'
 
 export function check(world: Cluster, when: 'healed' | 'end'): string[] {
-  if (when === 'healed') return oneOwner(world)
+  if (when === 'healed') return checkSingleOwner(world)
   return [
-    ...oneOwner(world),
-    ...converged(world),
-    ...answered(world),
-    ...durable(world),
-    ...followedUp(world),
-    ...cancelled(world),
-    ...absent(world),
-    ...ranOnce(world),
-    ...madeOnce(world),
-    ...fenced(world),
+    ...checkSingleOwner(world),
+    ...checkConvergence(world),
+    ...checkResponses(world),
+    ...checkDurability(world),
+    ...checkFollowUps(world),
+    ...checkCancellations(world),
+    ...checkNotFound(world),
+    ...checkNoDuplicates(world),
+    ...checkCreatedOnce(world),
+    ...checkFencing(world),
   ]
 }
 
 /** Invariant A8: each range has exactly one active owner. */
-function oneOwner(world: Cluster): string[] {
-  const found: string[] = []
+function checkSingleOwner(world: Cluster): string[] {
+  const violations: string[] = []
   for (let range = 0; range < world.options.ranges; range++) {
     const armed = world.upSites().filter(({ process }) => process?.acting.has(range))
     if (armed.length !== 1)
-      found.push(`A8: range ${range} has ${armed.length} owners (${armed.map(s => s.disk.store)})`)
+      violations.push(`A8: range ${range} has ${armed.length} owners (${armed.map(s => s.disk.store)})`)
   }
-  return found
+  return violations
 }
 
 /** Checks that all replicas of a range have the same records, and that no other member has any. */
-function converged(world: Cluster): string[] {
-  const found: string[] = []
+function checkConvergence(world: Cluster): string[] {
+  const violations: string[] = []
   for (let range = 0; range < world.options.ranges; range++) {
     const states = new Map<string, string>()
     for (const { disk, process } of world.upSites()) {
@@ -46,7 +46,7 @@ function converged(world: Cluster): string[] {
       const live = [...process.records.of(range).values()].filter(record => !hasEnded(record))
       if (!list.includes(disk.store)) {
         if (process.records.of(range).size > 0)
-          found.push(`custody: ${disk.store} still holds range ${range}`)
+          violations.push(`custody: ${disk.store} still holds range ${range}`)
         continue
       }
       const texts = live
@@ -63,13 +63,13 @@ function converged(world: Cluster): string[] {
         .filter(line => !others.has(line))
         .concat([...others].filter(line => !mine.has(line)))
       const names = [...new Set(ids.map(line => line.split(' ')[0]))]
-      found.push(`convergence: range ${range} differs between ${first?.[0]} and ${store}: ${names}`)
+      violations.push(`convergence: range ${range} differs between ${first?.[0]} and ${store}: ${names}`)
     }
   }
-  return found
+  return violations
 }
 
-function answered(world: Cluster): string[] {
+function checkResponses(world: Cluster): string[] {
   return world.history.ops
     .filter(op => Number.isNaN(op.answeredAt))
     .map(op => `liveness: ${op.kind} of ${op.id} (request ${op.request}) has no answer`)
@@ -86,13 +86,13 @@ function opsOf(world: Cluster): Map<string, Op[]> {
 }
 
 /** Whether the two calls may have been acknowledged on different sides of a partition, which makes them concurrent. */
-function isOfOtherSide({ options }: Cluster, op: Op, last: Op): boolean {
-  return mayBeCut(options.mix) && op.outcome === 'done' && op.list !== last.list
+function isAcrossPartition({ options }: Cluster, op: Op, last: Op): boolean {
+  return hasPartitions(options.mix) && op.outcome === 'done' && op.list !== last.list
 }
 
 /** Acknowledged tasks run to completion, unless they were cancelled, paused or replaced. */
-function durable(world: Cluster): string[] {
-  const found: string[] = []
+function checkDurability(world: Cluster): string[] {
+  const violations: string[] = []
   const done = new Set(world.history.completions.map(({ id, instant }) => `${id} ${instant}`))
   for (const [id, ops] of opsOf(world)) {
     const last = ops
@@ -106,7 +106,7 @@ function durable(world: Cluster): string[] {
         (Number.isNaN(op.answeredAt) ||
           op.answeredAt >= last.invokedAt ||
           op.kind === 'pause' ||
-          isOfOtherSide(world, op, last)),
+          isAcrossPartition(world, op, last)),
     )
     // If there are concurrent or later operations, any of them may win.
     if (others.length > 0) continue
@@ -114,20 +114,21 @@ function durable(world: Cluster): string[] {
     // merge.
     if (world.history.unsure > 0 && ops.some(op => op !== last && op.kind !== 'trigger')) continue
     for (const instant of last.instants) {
-      if (!done.has(`${id} ${instant}`)) found.push(`durability: ${id} of ${instant} never ran to its end`)
+      if (!done.has(`${id} ${instant}`))
+        violations.push(`durability: ${id} of ${instant} never ran to its end`)
     }
   }
-  return found
+  return violations
 }
 
-function followedUp(world: Cluster): string[] {
+function checkFollowUps(world: Cluster): string[] {
   const done = new Set(world.history.completions.map(({ id }) => id))
-  const found: string[] = []
+  const violations: string[] = []
   for (const { id, ackedAt, followUps } of world.history.completions) {
     if (Number.isNaN(ackedAt)) continue
-    for (const each of followUps) if (!done.has(each)) found.push(`follow-up ${each} of ${id} never ran`)
+    for (const each of followUps) if (!done.has(each)) violations.push(`follow-up ${each} of ${id} never ran`)
   }
-  return found
+  return violations
 }
 
 /**
@@ -135,43 +136,43 @@ function followedUp(world: Cluster): string[] {
  * after the acknowledgement. The exception is a change acknowledged under a replica list that existed only on the other
  * side of a partition.
  */
-function knew(world: Cluster, start: Start, ackedAt: number, list: string): boolean {
+function mustHaveSeen(world: Cluster, start: Start, ackedAt: number, list: string): boolean {
   if (start.unsure || !(start.actingSince > ackedAt)) return false
-  return !mayBeCut(world.options.mix) || (start.lists.get(list) ?? Number.NEGATIVE_INFINITY) >= ackedAt
+  return !hasPartitions(world.options.mix) || (start.lists.get(list) ?? Number.NEGATIVE_INFINITY) >= ackedAt
 }
 
-function mayBeCut(mix: Mix): boolean {
+function hasPartitions(mix: Mix): boolean {
   return mix === 'cuts' || mix === 'storm' || mix === 'parts' || mix === 'clogs'
 }
 
-function cancelled(world: Cluster): string[] {
-  const found: string[] = []
+function checkCancellations(world: Cluster): string[] {
+  const violations: string[] = []
   for (const op of world.history.ops) {
     if (op.kind !== 'cancel' || op.outcome !== 'done' || Number.isNaN(op.life)) continue
     const later = world.history.ops.some(
       other => other.id === op.id && other.kind === 'create' && !(other.answeredAt < op.invokedAt),
     )
-    if (later || madeTwice(world, op.id)) continue
+    if (later || mayBeCreatedTwice(world, op.id)) continue
     for (const start of world.history.starts) {
       if (start.id !== op.id || start.life !== op.life || start.at <= op.answeredAt) continue
-      const isFirm = start.at > op.firmAt && !start.unsure
-      if (isFirm || knew(world, start, op.answeredAt, op.list) || isCalm(world))
-        found.push(
+      const isFirm = start.at > op.fullyReplicatedAt && !start.unsure
+      if (isFirm || mustHaveSeen(world, start, op.answeredAt, op.list) || isFaultFree(world))
+        violations.push(
           `cancel: ${op.id} was started by ${start.store} at ${start.at}, cancelled at ${op.answeredAt}`,
         )
     }
   }
-  return found
+  return violations
 }
 
-function isCalm(world: Cluster): boolean {
+function isFaultFree(world: Cluster): boolean {
   return world.options.mix === 'calm'
 }
 
 /** Checks that no member reports an acknowledged, unfinished task as nonexistent. */
-function absent(world: Cluster): string[] {
-  if (mayBeCut(world.options.mix) || world.history.unsure > 0) return []
-  const found: string[] = []
+function checkNotFound(world: Cluster): string[] {
+  if (hasPartitions(world.options.mix) || world.history.unsure > 0) return []
+  const violations: string[] = []
   for (const [id, ops] of opsOf(world)) {
     const [create, ...creates] = ops.filter(op => op.kind === 'create')
     if (create === undefined || creates.length > 0 || create.outcome !== 'done') continue
@@ -183,15 +184,15 @@ function absent(world: Cluster): string[] {
       // An unacknowledged cancellation hides the task, even if the cancellation is lost later.
       if (cancels.some(({ invokedAt }) => invokedAt < op.answeredAt)) continue
       if (op.outcome !== 'absent' || op.invokedAt <= create.answeredAt || op.answeredAt >= endedAt) continue
-      found.push(`absent: ${op.kind} of ${id} at ${op.answeredAt}, created at ${create.answeredAt}`)
+      violations.push(`absent: ${op.kind} of ${id} at ${op.answeredAt}, created at ${create.answeredAt}`)
     }
   }
-  return found
+  return violations
 }
 
 /** Checks that no run restarts after its completion was acknowledged. Without faults, no run may start twice. */
-function ranOnce(world: Cluster): string[] {
-  const found: string[] = []
+function checkNoDuplicates(world: Cluster): string[] {
+  const violations: string[] = []
   const { starts, completions } = world.history
   const key = (each: { id: string; life: number; instant: number; manual: boolean }): string =>
     `${each.id} ${each.life} ${each.instant}${each.manual ? ' by hand' : ''}`
@@ -207,26 +208,28 @@ function ranOnce(world: Cluster): string[] {
       first.set(key(start), start)
       continue
     }
-    if (isCalm(world)) found.push(`duplicate: ${key(start)} without any fault`)
+    if (isFaultFree(world)) violations.push(`duplicate: ${key(start)} without any fault`)
     const completion = acked.get(key(start))
-    if (completion === undefined || madeTwice(world, start.id)) continue
+    if (completion === undefined || mayBeCreatedTwice(world, start.id)) continue
     const { ackedAt, list } = completion
-    if (knew(world, start, ackedAt, list))
-      found.push(`duplicate: ${key(start)} started by ${start.store} at ${start.at}, completed at ${ackedAt}`)
+    if (mustHaveSeen(world, start, ackedAt, list))
+      violations.push(
+        `duplicate: ${key(start)} started by ${start.store} at ${start.at}, completed at ${ackedAt}`,
+      )
   }
-  return found
+  return violations
 }
 
 /** An owner that activated without a quorum may not recognize a retried request, and may recreate a finished task. */
-function madeTwice(world: Cluster, id: string): boolean {
+function mayBeCreatedTwice(world: Cluster, id: string): boolean {
   const { history } = world
   if (history.unsure === 0) return false
-  if (isOfTwoRuns(world, id) || history.relayedUnsure.has(id)) return true
+  if (hasDuplicateParent(world, id) || history.relayedUnsure.has(id)) return true
   return history.ops.some(op => op.id === id && op.kind === 'create' && !(op.answeredAt < op.invokedAt + 450))
 }
 
 /** Whether the task is a follow-up of a run that two members started independently. Both may create it. */
-function isOfTwoRuns({ history }: Cluster, id: string): boolean {
+function hasDuplicateParent({ history }: Cluster, id: string): boolean {
   const run = parseRunId(id.slice(0, id.lastIndexOf('/')))
   if (run === undefined) return false
   const starts = history.starts.filter(each => each.id === run.taskId && each.instant === run.instant)
@@ -234,10 +237,10 @@ function isOfTwoRuns({ history }: Cluster, id: string): boolean {
 }
 
 /** Checks that a task ID has no more generations than create requests. */
-function madeOnce(world: Cluster): string[] {
-  const found: string[] = []
+function checkCreatedOnce(world: Cluster): string[] {
+  const violations: string[] = []
   // Under faults, two concurrent owners may both execute the request.
-  if (!isCalm(world)) return found
+  if (!isFaultFree(world)) return violations
   const lives = new Map<string, Set<number>>()
   for (const { id, life } of world.history.starts) {
     const known = lives.get(id) ?? new Set()
@@ -247,13 +250,13 @@ function madeOnce(world: Cluster): string[] {
   for (const [id, ops] of opsOf(world)) {
     const creates = ops.filter(op => op.kind === 'create').length
     const seen = lives.get(id)?.size ?? 0
-    if (seen > creates) found.push(`requests: ${id} was created ${creates} times and has ${seen} lives`)
+    if (seen > creates) violations.push(`requests: ${id} was created ${creates} times and has ${seen} lives`)
   }
-  return found
+  return violations
 }
 
 /** Invariant A5: a member starts runs only in ranges that it owns. */
-function fenced(world: Cluster): string[] {
+function checkFencing(world: Cluster): string[] {
   return world.history.starts
     .filter(start => !start.fenced)
     .map(start => `A5: ${start.store} started ${start.id} without acting for its range`)

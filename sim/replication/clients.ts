@@ -20,15 +20,15 @@ interface Task {
   readonly runMs: number
 }
 
-const PLAIN = { isGenerated: false, everyMs: 0, count: 1, followUps: 0, runMs: 5 }
+const TASK_DEFAULTS = { isGenerated: false, everyMs: 0, count: 1, followUps: 0, runMs: 5 }
 
 export class Clients {
-  lostOf = 0.15
+  responseLossRate = 0.15
   retryMs = 500
   readonly #world: Cluster
   readonly #ids: string[] = []
-  #n = 0
-  #isGenerated = 0
+  #nextRequestNumber = 0
+  #nextTaskNumber = 0
 
   constructor(world: Cluster) {
     this.#world = world
@@ -37,45 +37,47 @@ export class Clients {
   begin(stormMs: number): void {
     const { agenda, random } = this.#world
     const count = 15 + this.#world.int(30)
-    for (let i = 0; i < count; i++) agenda.after(100 + random.float() * (stormMs - 100), () => this.#act())
+    for (let i = 0; i < count; i++)
+      agenda.after(100 + random.float() * (stormMs - 100), () => this.#makeRandomCall())
   }
 
   /** Makes a call, first at `store` if given. Retries go to random members. */
   call(kind: OpKind, id: string, store?: string, task: Partial<Task> = {}): Op {
-    if (kind === 'create') return this.#schedule(id, { ...PLAIN, at: this.#world.wall, ...task }, store)
+    if (kind === 'create')
+      return this.#schedule(id, { ...TASK_DEFAULTS, at: this.#world.wall, ...task }, store)
     const op = this.#op(kind, id, [], 0, false)
     this.#send(op, undefined, store)
     return op
   }
 
-  #act(): void {
+  #makeRandomCall(): void {
     const { random } = this.#world
     const known = this.#world.pick(this.#ids)
-    const dice = random.float()
-    if (known === undefined || dice < 0.45)
-      return this.#create(`t${this.#isGenerated++}`, random.float() < 0.2)
-    if (dice < 0.6) return this.#create(known, false)
-    if (dice < 0.65) {
+    const roll = random.float()
+    if (known === undefined || roll < 0.45)
+      return this.#create(`t${this.#nextTaskNumber++}`, random.float() < 0.2)
+    if (roll < 0.6) return this.#create(known, false)
+    if (roll < 0.65) {
       // Recreate the same ID several times, around the time when the task finishes.
-      const id = `c${this.#isGenerated++}`
+      const id = `c${this.#nextTaskNumber++}`
       this.#create(id, false, true)
       for (let i = 1; i < 4; i++)
         this.#world.agenda.after(i * (30 + 700 * random.float()), () => this.#create(id, false, true))
       return
     }
-    const kind: OpKind = dice < 0.82 ? 'cancel' : dice < 0.88 ? 'pause' : dice < 0.94 ? 'resume' : 'trigger'
+    const kind: OpKind = roll < 0.82 ? 'cancel' : roll < 0.88 ? 'pause' : roll < 0.94 ? 'resume' : 'trigger'
     this.#send(this.#op(kind, known, [], 0, false), undefined)
   }
 
   #op(kind: OpKind, id: string, instants: readonly number[], followUps: number, isGenerated: boolean): Op {
     const op: Op = {
-      ...{ kind, id, instants, followUps, isGenerated, request: `${this.#n}` },
+      ...{ kind, id, instants, followUps, isGenerated, request: `${this.#nextRequestNumber}` },
       invokedAt: this.#world.agenda.now,
       answeredAt: Number.NaN,
       outcome: undefined,
       list: '',
       life: Number.NaN,
-      firmAt: Number.NaN,
+      fullyReplicatedAt: Number.NaN,
     }
     this.#world.history.ops.push(op)
     return op
@@ -122,14 +124,14 @@ export class Clients {
             : { kind: 'at', at },
       },
       CALLER,
-      this.#n,
+      this.#nextRequestNumber,
     )
     this.#send(op, out.take(), store)
     return op
   }
 
   #send(op: Op, definition: Uint8Array | undefined, store?: string): void {
-    const n = this.#n++
+    const n = this.#nextRequestNumber++
     const madeAt = Math.floor(this.#world.wall)
     this.#try({ op, caller: CALLER_TEXT, n, madeAt, definition, isRepeated: false }, store)
   }
@@ -159,7 +161,7 @@ export class Clients {
   #reply(op: Op, ...[outcome, life, list]: Parameters<Reply>): void {
     const { agenda, random } = this.#world
     // Some answers are lost, and the request is repeated.
-    if (random.float() < this.lostOf) return
+    if (random.float() < this.responseLossRate) return
     if (!Number.isNaN(op.answeredAt)) return
     op.answeredAt = agenda.now
     op.outcome = outcome

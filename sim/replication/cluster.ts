@@ -8,13 +8,13 @@ import { SeededRandom } from '../seeded-random.ts'
 import { Agenda } from './agenda.ts'
 import { Disk, type Entry } from './disk.ts'
 import type { WorldOptions } from './environment.ts'
-import type { Flaws } from './flaws.ts'
+import type { InjectedBugs } from './flaws.ts'
 import { History } from './history.ts'
 import { LossyNetwork } from './network.ts'
 import { Process, type ProcessEnvironment, type Site } from './process.ts'
 import { MemberTable } from './view.ts'
 
-const WALL = 1_700_000_000_000
+const START_EPOCH_MS = 1_700_000_000_000
 /** Maximum clock skew of a member. */
 const SKEW_MS = 200
 const TICK_MS = 60
@@ -44,7 +44,7 @@ const PROTOCOL: ReplicationOptions = {
 
 export class Cluster implements ProcessEnvironment {
   readonly options: WorldOptions
-  readonly flaws: Flaws
+  readonly flaws: InjectedBugs
   readonly agenda = new Agenda()
   readonly random: SeededRandom
   readonly actors = new Actors([])
@@ -56,7 +56,7 @@ export class Cluster implements ProcessEnvironment {
   readonly #startIds = new Map<string, Uint8Array>()
   #stores = 0
 
-  constructor(options: WorldOptions, flaws: Flaws = {}) {
+  constructor(options: WorldOptions, flaws: InjectedBugs = {}) {
     this.options = options
     this.flaws = flaws
     this.random = new SeededRandom(`replication ${options.seed}`)
@@ -69,12 +69,12 @@ export class Cluster implements ProcessEnvironment {
   }
 
   get wall(): number {
-    return WALL + this.agenda.now
+    return START_EPOCH_MS + this.agenda.now
   }
 
   /** Converts any member's wall-clock reading to the earliest virtual time at which it can have been taken. */
   agendaAt(wall: number): number {
-    return wall - WALL - SKEW_MS
+    return wall - START_EPOCH_MS - SKEW_MS
   }
 
   isMemoryOnly(store: string): boolean {
@@ -105,14 +105,14 @@ export class Cluster implements ProcessEnvironment {
 
   /** Starts the initial members, which all know each other. */
   begin(): void {
-    const founders: Site[] = []
+    const initialMembers: Site[] = []
     for (let i = 0; i < this.options.stores; i++)
-      founders.push(this.#site(this.newStore(), true, new MemberTable()))
-    for (const a of founders) {
-      for (const { disk } of founders)
+      initialMembers.push(this.#site(this.newStore(), true, new MemberTable()))
+    for (const a of initialMembers) {
+      for (const { disk } of initialMembers)
         a.table.join({ store: disk.store, boot: 1, incarnation: 0, state: 'live', at: 0 })
     }
-    for (const site of founders) this.start(site)
+    for (const site of initialMembers) this.start(site)
     this.#every(PROBE_MS, () => this.#probe())
   }
 
@@ -135,7 +135,7 @@ export class Cluster implements ProcessEnvironment {
       skewMs: this.int(2 * SKEW_MS) - SKEW_MS,
       isFounder,
       process: undefined,
-      heardAt: new Map(),
+      lastContactAt: new Map(),
       slowUntil: 0,
     }
     this.sites.set(store, site)
@@ -164,7 +164,7 @@ export class Cluster implements ProcessEnvironment {
       state: 'live',
       at: now,
     })
-    for (const store of table.members.keys()) site.heardAt.set(store, now)
+    for (const store of table.members.keys()) site.lastContactAt.set(store, now)
     process.viewChanged(table.view(this.options.replicas, this.flaws.countsLive))
     this.#tick(process, this.random.float() * TICK_MS)
   }
@@ -213,21 +213,21 @@ export class Cluster implements ProcessEnvironment {
     const { now } = this.agenda
     const at = this.wall
     for (const site of this.upSites()) {
-      let news = false
+      let hasChanged = false
       for (const other of this.upSites()) {
         if (other === site || !this.#reaches(site, other)) continue
-        site.heardAt.set(other.disk.store, now)
-        if (this.random.float() < 0.5 && site.table.exchange(other.table)) news = true
+        site.lastContactAt.set(other.disk.store, now)
+        if (this.random.float() < 0.5 && site.table.exchange(other.table)) hasChanged = true
       }
       for (const member of [...site.table.members.values()]) {
-        const silent = now - (site.heardAt.get(member.store) ?? now)
+        const silent = now - (site.lastContactAt.get(member.store) ?? now)
         if (member.store === site.disk.store) continue
         if (silent > AWAY_MS && member.state === 'live')
-          news = site.table.join({ ...member, state: 'away', at }) || news
+          hasChanged = site.table.join({ ...member, state: 'away', at }) || hasChanged
         else if (member.state === 'away' && silent > GONE_MS)
-          news = site.table.join({ ...member, state: 'gone', at }) || news
+          hasChanged = site.table.join({ ...member, state: 'gone', at }) || hasChanged
       }
-      if (news) this.#tellView(site)
+      if (hasChanged) this.#publishView(site)
     }
   }
 
@@ -239,7 +239,7 @@ export class Cluster implements ProcessEnvironment {
   }
 
   /** Passes the new view to the process. A member that is listed as unreachable refutes that first. */
-  #tellView(site: Site): void {
+  #publishView(site: Site): void {
     const { process, table, disk } = site
     const own = table.members.get(disk.store)
     if (own !== undefined && own.state !== 'live')
@@ -251,8 +251,8 @@ export class Cluster implements ProcessEnvironment {
     const [from, to] = [this.sites.get(a), this.sites.get(b)]
     this.agenda.after(2, () => {
       if (from?.process?.isUp !== true || to?.process?.isUp !== true || !this.#reaches(from, to)) return
-      if (from.table.exchange(to.table)) this.#tellView(from)
-      if (to.table.exchange(from.table)) this.#tellView(to)
+      if (from.table.exchange(to.table)) this.#publishView(from)
+      if (to.table.exchange(from.table)) this.#publishView(to)
     })
   }
 
@@ -260,7 +260,7 @@ export class Cluster implements ProcessEnvironment {
     for (const site of this.upSites()) {
       if (site.table.removed.has(store)) continue
       site.table.removed.add(store)
-      this.#tellView(site)
+      this.#publishView(site)
     }
   }
 
@@ -272,11 +272,11 @@ export class Cluster implements ProcessEnvironment {
     const before = this.#dots.get(key)
     if (before === undefined) this.#dots.set(key, bytes)
     else if (before !== bytes && Buffer.compare(before, bytes) !== 0)
-      this.history.broken.push(
+      this.history.violations.push(
         `A1: two changes have the dot ${this.actors.nameOf(actor)} ${n} of range ${range}`,
       )
   }
 
   /** Debugging hook that is called for every sent message. */
-  saw: (from: string, to: string, message: ReplicationMessage) => void = () => {}
+  onSend: (from: string, to: string, message: ReplicationMessage) => void = () => {}
 }

@@ -31,7 +31,7 @@ export class Disk {
   }
 
   /** Simulates a crash that preserves only the first `extra` unsynced entries. */
-  cut(extra: number): void {
+  truncateUnsynced(extra: number): void {
     this.entries.length = Math.min(this.entries.length, this.synced + extra)
     this.synced = this.entries.length
   }
@@ -42,7 +42,7 @@ export class Disk {
 }
 
 /** Group commit over a disk, for one process. */
-export class Commits {
+export class GroupCommitter {
   readonly #disk: Disk
   readonly #agenda: Agenda
   readonly #syncMs: () => number
@@ -96,7 +96,8 @@ export function statesOf(entries: readonly Entry[]): Map<number, RangeState> {
         states.set(range, { ...state, vector: vector.advance(entry.actor, entry.n) })
     } else if (entry.kind === 'drop') {
       const state = states.get(range)
-      if (state !== undefined) states.set(range, { ...state, vector: state.vector.withLife(entry.life) })
+      if (state !== undefined)
+        states.set(range, { ...state, vector: state.vector.withGeneration(entry.life) })
     }
   }
   return states

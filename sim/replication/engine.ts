@@ -23,7 +23,7 @@ import { type Records, requestKey } from './records.ts'
 /** A new owner treats the previous owner's running attempts as lost after this time. */
 const ORPHAN_MS = 400
 
-const NOT_ACTING: Acting = { since: Number.NaN, unsure: true, lists: new Map() }
+const NOT_OWNED: Ownership = { since: Number.NaN, unsure: true, lists: new Map() }
 
 const out = new ByteWriter(4096)
 
@@ -54,14 +54,14 @@ interface EngineHost {
   readonly isUp: boolean
   readonly made: Records
   readonly replication: Replication
-  readonly acting: ReadonlyMap<number, Acting>
+  readonly acting: ReadonlyMap<number, Ownership>
   now(): number
   monotonic(): number
   listOf(range: number): string
   write(range: number, actor: number, n: number, bytes: Uint8Array): void
 }
 
-export interface Acting {
+export interface Ownership {
   /** When activation began. The owner must have every change that was acknowledged earlier. */
   readonly since: number
   readonly unsure: boolean
@@ -108,13 +108,13 @@ export class Engine {
         if (hasEnded(record) || records.isOutbox(range, record.id)) continue
         if (record.nextAt === NEVER && !record.hasOpenRun && !(record.paused && record.next !== NEVER)) {
           this.#update(range, records.draft(record), { times: true, dropped: true })
-        } else if (!record.paused && record.nextAt <= now) this.#reach(range, record)
+        } else if (!record.paused && record.nextAt <= now) this.#fireOccurrence(range, record)
         else this.#startOpen(range, record, mayAdopt)
       }
     }
   }
 
-  #reach(range: number, record: TaskRecord): void {
+  #fireOccurrence(range: number, record: TaskRecord): void {
     const draft = this.#process.made.draft(record)
     const instant = draft.nextAt
     const known = findRun(draft, instant, false)
@@ -152,7 +152,7 @@ export class Engine {
     const { id, life } = draft
     const { instant, manual } = run
     const acting = this.#process.acting.get(range)
-    const { since: actingSince, unsure, lists } = acting ?? NOT_ACTING
+    const { since: actingSince, unsure, lists } = acting ?? NOT_OWNED
     const at = this.#process.monotonic()
     world.history.starts.push({
       ...{ id, life, instant, manual, store, at, actingSince, unsure, lists },
@@ -163,11 +163,11 @@ export class Engine {
     const process = this.#process
     world.agenda.after(payloadOf(draft.definition).runMs, () => {
       if (!process.isUp || !this.#executing.delete(key)) return
-      this.#completed(range, { id, life, instant, manual })
+      this.#onCompleted(range, { id, life, instant, manual })
     })
   }
 
-  #completed(
+  #onCompleted(
     range: number,
     { id, life, instant, manual }: { id: string; life: number; instant: number; manual: boolean },
   ): void {
@@ -175,7 +175,7 @@ export class Engine {
     const record = records.get(range, id)
     const run = record?.life === life ? findRun(record, instant, manual) : undefined
     if (record === undefined || run === undefined || !record.isOpen(run) || hasEnded(record)) return
-    if (replication.replica(range)?.takesEnds !== true) return
+    if (replication.replica(range)?.acceptsOutcomes !== true) return
     const draft = records.draft(record)
     const done = findRun(draft, instant, manual) as Run
     const followUps: string[] = []
@@ -266,7 +266,9 @@ export class Engine {
     const replica = replication.replica(range)
     if (replica === undefined) return false
     const takes =
-      op.kind === 'create' && op.isGenerated && !request.isRepeated ? replica.takesMinted : replica.isOpen
+      op.kind === 'create' && op.isGenerated && !request.isRepeated
+        ? replica.acceptsGeneratedIds
+        : replica.isOpen
     if (!takes) return false
     const isKnown = world.flaws.forgetsRequests !== true
     const known = isKnown ? records.requests.get(requestKey(range, request.caller, request.n)) : undefined
@@ -277,12 +279,12 @@ export class Engine {
       return true
     }
     const record = records.get(range, op.id)
-    const isThere = record !== undefined && !hasEnded(record)
-    if (op.kind !== 'create' && !isThere) {
+    const exists = record !== undefined && !hasEnded(record)
+    if (op.kind !== 'create' && !exists) {
       reply('absent', Number.NaN, '')
       return true
     }
-    const dot = this.#carryOut(range, replica, request, record)
+    const dot = this.#execute(range, replica, request, record)
     const life = records.get(range, op.id)?.life ?? Number.NaN
     this.#acknowledge(range, dot, op, () => reply('done', life, this.#process.listOf(range)))
     replication.flush()
@@ -292,14 +294,14 @@ export class Engine {
   #acknowledge(range: number, dot: Dot, op: Op, done: () => void): void {
     const { replication } = this.#process
     replication.acknowledge(range, dot, 'majority', done)
-    if (op.kind === 'cancel' && Number.isNaN(op.firmAt)) {
+    if (op.kind === 'cancel' && Number.isNaN(op.fullyReplicatedAt)) {
       replication.acknowledge(range, dot, 'all', () => {
-        if (Number.isNaN(op.firmAt)) op.firmAt = this.#process.monotonic()
+        if (Number.isNaN(op.fullyReplicatedAt)) op.fullyReplicatedAt = this.#process.monotonic()
       })
     }
   }
 
-  #carryOut(range: number, replica: RangeReplica, request: Request, record: TaskRecord | undefined): Dot {
+  #execute(range: number, replica: RangeReplica, request: Request, record: TaskRecord | undefined): Dot {
     const { op, caller, n } = request
     if (op.kind === 'create')
       return this.#create(range, definitionFrom(request.definition as Uint8Array), record)
@@ -339,7 +341,7 @@ export class Engine {
       draft.lastAt = Math.min(draft.lastAt, draft.next - 1)
       return this.#write(range, bytes => writeCreated(bytes, draft))
     }
-    const floor = world.flaws.forgetsLives === true ? 0 : replica.lifeMin
+    const floor = world.flaws.forgetsLives === true ? 0 : replica.taskGenerationMin
     const life = Math.max(definition.madeAt, floor, (before?.life ?? 0) + 1)
     const record = new TaskRecord(definition.id, range, life, before === undefined, definition)
     record.actor = actor

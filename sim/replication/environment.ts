@@ -3,7 +3,7 @@
 import type { Actors } from '../../src/model/task/versions.ts'
 import type { SeededRandom } from '../seeded-random.ts'
 import type { Agenda } from './agenda.ts'
-import type { Flaws } from './flaws.ts'
+import type { InjectedBugs } from './flaws.ts'
 import type { History } from './history.ts'
 
 export interface WorldOptions {
@@ -24,13 +24,13 @@ export interface WorldOptions {
 export const MIXES = ['calm', 'crashes', 'cuts', 'moves', 'storm'] as const
 
 /** Mixes that run only with `--mix`. Adding them to `MIXES` would change the behaviour of existing seeds. */
-export const FURTHER_MIXES = ['parts', 'clogs', 'returns'] as const
+export const OPT_IN_MIXES = ['parts', 'clogs', 'returns'] as const
 
-export type Mix = (typeof MIXES)[number] | (typeof FURTHER_MIXES)[number]
+export type Mix = (typeof MIXES)[number] | (typeof OPT_IN_MIXES)[number]
 
 export interface Environment {
   readonly options: WorldOptions
-  readonly flaws: Flaws
+  readonly flaws: InjectedBugs
   readonly agenda: Agenda
   readonly random: SeededRandom
   readonly actors: Actors

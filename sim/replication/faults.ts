@@ -55,7 +55,7 @@ export class Faults {
     const count = 2 + this.#world.int(6)
     for (let i = 0; i < count; i++) {
       const kind = this.#world.pick(kinds) as Kind
-      this.#later(200 + random.float() * (stormMs - 500), () => this.#strike(kind))
+      this.#later(200 + random.float() * (stormMs - 500), () => this.#inject(kind))
     }
   }
 
@@ -66,7 +66,7 @@ export class Faults {
     })
   }
 
-  #strike(kind: Kind): void {
+  #inject(kind: Kind): void {
     const world = this.#world
     const { agenda, random, history, network } = world
     const up = world.upSites()
@@ -75,11 +75,11 @@ export class Faults {
     history.fault(kind, agenda.now)
     switch (kind) {
       case 'crash':
-        return this.#down(site, 50 + random.float() * 1500)
+        return this.#crashFor(site, 50 + random.float() * 1500)
       case 'absence':
-        return this.#down(site, 2500 + random.float() * 4000)
+        return this.#crashFor(site, 2500 + random.float() * 4000)
       case 'power':
-        for (const each of up) this.#down(each, 50 + random.float() * 1500)
+        for (const each of up) this.#crashFor(each, 50 + random.float() * 1500)
         return
       case 'slow-crash':
       case 'slow-power': {
@@ -87,7 +87,7 @@ export class Faults {
         const hit = kind === 'slow-crash' ? [site] : up
         for (const each of hit) each.slowUntil = agenda.now + 700
         return this.#later(200 + random.float() * 500, () => {
-          for (const each of hit) this.#down(each, 50 + random.float() * 500)
+          for (const each of hit) this.#crashFor(each, 50 + random.float() * 500)
         })
       }
       case 'lone-wipe': {
@@ -106,10 +106,10 @@ export class Faults {
         site.slowUntil = agenda.now + 1000 + random.float() * 2000
         return
       case 'lossy':
-        network.lossOf = 0.3 * random.float()
-        network.doubleOf = 0.1
-        network.slowOf = 0.2 * random.float()
-        return this.#later(500 + random.float() * 3000, () => network.calm())
+        network.lossRate = 0.3 * random.float()
+        network.duplicateRate = 0.1
+        network.delayRate = 0.2 * random.float()
+        return this.#later(500 + random.float() * 3000, () => network.resetRates())
       case 'cut':
       case 'one-way': {
         const side = new Set(up.filter(() => random.float() < 0.5))
@@ -124,9 +124,9 @@ export class Faults {
       case 'clog':
         return this.#clog(site, up)
       case 'parts':
-        return this.#part(3 + world.int(3))
+        return this.#rotatePartitions(3 + world.int(3))
       case 'return':
-        return this.#return(site)
+        return this.#returnThenLeave(site)
       case 'join':
         if (this.#joined++ < 2) world.admit(site)
         return
@@ -139,7 +139,7 @@ export class Faults {
   }
 
   /** Isolates one random pair of members after another, so that new replica lists succeed lists that they never saw. */
-  #part(times: number): void {
+  #rotatePartitions(times: number): void {
     const { network, agenda, random } = this.#world
     network.heal()
     if (times === 0 || this.#isOver) return
@@ -151,7 +151,7 @@ export class Faults {
         network.cut(b.disk.store, a.disk.store)
       }
     }
-    agenda.after(600 + random.float() * 1500, () => this.#part(times - 1))
+    agenda.after(600 + random.float() * 1500, () => this.#rotatePartitions(times - 1))
   }
 
   /**
@@ -169,25 +169,26 @@ export class Faults {
     }
     const next = this.#world.pick(others)
     if (next === undefined || random.float() < 0.3) return
-    this.#later(ms - 100 * random.float(), () => this.#down(next, 500 + random.float() * 3000))
+    this.#later(ms - 100 * random.float(), () => this.#crashFor(next, 500 + random.float() * 3000))
   }
 
   /**
    * Takes a member down long enough for others to replicate its ranges, which they delete when it returns. Then
    * restarts the others and makes the member leave.
    */
-  #return(site: Site): void {
+  #returnThenLeave(site: Site): void {
     const { random } = this.#world
     const ms = 3000 + random.float() * 1500
-    this.#down(site, ms)
+    this.#crashFor(site, ms)
     const startsAgainMs = ms + 200 + random.float() * 1500
     this.#later(startsAgainMs, () => {
-      for (const each of this.#world.upSites()) if (each !== site) this.#down(each, 50 + random.float() * 300)
+      for (const each of this.#world.upSites())
+        if (each !== site) this.#crashFor(each, 50 + random.float() * 300)
     })
     this.#later(startsAgainMs + 500 + random.float() * 1000, () => this.#leave(site, this.#world.upSites()))
   }
 
-  #down(site: Site, ms: number): void {
+  #crashFor(site: Site, ms: number): void {
     this.#world.crash(site)
     this.#later(ms, () => {
       if (site.process === undefined && !this.#gone.has(site)) this.#world.start(site)
@@ -240,7 +241,7 @@ export class Faults {
     this.#isOver = true
     history.fault('heal', agenda.now)
     network.heal()
-    network.calm()
+    network.resetRates()
     for (const site of sites.values()) {
       site.slowUntil = 0
       if (site.process === undefined && !this.#gone.has(site)) this.#world.start(site)

@@ -3,7 +3,7 @@
 import type { mergeRecords } from '../../src/model/task/merge.ts'
 import type { TaskRecord } from '../../src/model/task/record.ts'
 
-export interface Flaws {
+export interface InjectedBugs {
   /** Called before a change is applied to a record. */
   before?(record: TaskRecord): void
   /** Called after a change is applied to a record. */

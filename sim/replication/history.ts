@@ -14,7 +14,7 @@ export interface Op {
   /** The range's replica list at the time of the response. */
   list: string
   /** When all current and former replicas had the change, or NaN if unknown. */
-  firmAt: number
+  fullyReplicatedAt: number
   /** For a create call, the task's occurrences. */
   readonly instants: readonly number[]
   readonly followUps: number
@@ -61,7 +61,7 @@ export class History {
   readonly completions: Completion[] = []
   readonly faults: Fault[] = []
   /** Invariant violations detected while the simulation ran. */
-  readonly broken: string[] = []
+  readonly violations: string[] = []
   unsure = 0
   /** Follow-ups created by an owner that activated without a quorum. Another owner may also have created them. */
   readonly relayedUnsure = new Set<string>()

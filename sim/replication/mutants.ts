@@ -4,7 +4,7 @@
  */
 
 import { NOT_YET, type TaskRecord } from '../../src/model/task/record.ts'
-import { FormerLists } from '../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../src/protocols/replication/former-lists.ts'
 import { Activation } from '../../src/protocols/replication/range/activation.ts'
 import { ActiveCopies } from '../../src/protocols/replication/range/active-copies.ts'
 import { PeerProgress } from '../../src/protocols/replication/range/peer-progress.ts'
@@ -15,7 +15,7 @@ import { Stability } from '../../src/protocols/replication/range/stability.ts'
 import type { ReplicaRecords } from '../../src/protocols/replication/replica-host.ts'
 import { VersionVector } from '../../src/protocols/replication/version-vector.ts'
 import type { Mix } from './environment.ts'
-import type { Flaws } from './flaws.ts'
+import type { InjectedBugs } from './flaws.ts'
 import { Process } from './process.ts'
 import { runSeed } from './world.ts'
 
@@ -24,7 +24,7 @@ interface ReplicationMutant {
   readonly breaks: string
   /** The mix that exposes the bug fastest. By default, the seed selects a mix. */
   readonly mix?: Mix
-  readonly flaws?: Flaws
+  readonly flaws?: InjectedBugs
   /** Injects the bug. Returns a function that removes it. */
   apply?(): () => void
 }
@@ -59,7 +59,7 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
       const answers = new WeakMap<RangeReplica, Map<string, VersionVector>>()
       const undo = patch(
         PeerProgress.prototype,
-        'reports',
+        'onReport',
         original =>
           function (this: PeerProgress, vector: VersionVector, now: number) {
             original.call(this, (this.confirmed ?? VersionVector.EMPTY).join(vector), now)
@@ -96,10 +96,10 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
     mix: 'parts',
     apply: () =>
       patch(
-        FormerLists.prototype,
+        FormerReplicaSets.prototype,
         'join',
         original =>
-          function (this: FormerLists, other: FormerLists) {
+          function (this: FormerReplicaSets, other: FormerReplicaSets) {
             return other.all.length === 1 && other.all[0]?.retiredAt === Number.NEGATIVE_INFINITY
               ? original.call(this, other)
               : this
@@ -149,7 +149,7 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   {
     name: 'fire before activation',
     breaks: 'an owner by its view acts at once',
-    apply: () => patch(Activation.prototype, 'isSure', () => () => true),
+    apply: () => patch(Activation.prototype, 'isConfirmed', () => () => true),
   },
   {
     name: 'W from the live',
@@ -175,13 +175,13 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
     apply: () =>
       patch(
         CopyReceiver.prototype,
-        'take',
+        'applyChunk',
         original =>
           function (this: CopyReceiver, message, taker, done) {
             original.call(this, message, taker, outcome => {
               const replica = replicaAt(taker.store, this.range)
               if (message.chunk === 0 && outcome === 'taken' && replica !== undefined)
-                replica.joined(message.vector, replica.parts.host.clock.monotonic())
+                replica.mergeCopiedVector(message.vector, replica.parts.host.clock.monotonic())
               done(outcome)
             })
           },
@@ -282,10 +282,10 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
     apply: () =>
       patch(
         QuorumRound.prototype,
-        'addAnswer',
+        'addResponse',
         () =>
           function (this: QuorumRound, store, _number, answer) {
-            this.answers.set(store, answer)
+            this.responses.set(store, answer)
             return true
           },
       ),
@@ -312,14 +312,14 @@ function replicaAt(host: ReplicaRecords, range: number): RangeReplica | undefine
   return host instanceof Process ? host.replication.replica(range) : undefined
 }
 
-interface Hunted {
+interface MutantResult {
   readonly mutant: ReplicationMutant
   readonly seeds: number
   readonly by: string | undefined
 }
 
 /** Runs seeds until a checker finds the bug. A seed that fails without it does not count. */
-export function hunt(mutant: ReplicationMutant, first: number, seeds: number): Hunted {
+export function hunt(mutant: ReplicationMutant, first: number, seeds: number): MutantResult {
   for (let i = 0; i < seeds; i++) {
     const undo = mutant.apply?.()
     let by: string | undefined

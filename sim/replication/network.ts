@@ -12,7 +12,7 @@ interface Receiver {
 
 interface NetworkEnvironment extends Environment {
   process(store: string): Receiver | undefined
-  saw(from: string, to: string, message: ReplicationMessage): void
+  onSend(from: string, to: string, message: ReplicationMessage): void
 }
 
 export class LossyNetwork {
@@ -21,9 +21,9 @@ export class LossyNetwork {
   readonly #cut = new Set<string>()
   /** The time until which each congested link holds its messages, keyed as `"<from> <to>"`. */
   readonly #clogged = new Map<string, number>()
-  lossOf = 0
-  doubleOf = 0
-  slowOf = 0
+  lossRate = 0
+  duplicateRate = 0
+  delayRate = 0
   sent = 0
 
   constructor(world: NetworkEnvironment) {
@@ -56,24 +56,24 @@ export class LossyNetwork {
     this.#clogged.clear()
   }
 
-  calm(): void {
-    this.lossOf = 0
-    this.doubleOf = 0
-    this.slowOf = 0
+  resetRates(): void {
+    this.lossRate = 0
+    this.duplicateRate = 0
+    this.delayRate = 0
   }
 
   send(from: string, to: string, message: ReplicationMessage): void {
     this.sent++
     const { random } = this.#world
-    this.#world.saw(from, to, message)
-    const copies = random.float() < this.doubleOf ? 2 : 1
-    for (let i = 0; i < copies; i++) if (random.float() >= this.lossOf) this.#deliver(from, to, message)
+    this.#world.onSend(from, to, message)
+    const copies = random.float() < this.duplicateRate ? 2 : 1
+    for (let i = 0; i < copies; i++) if (random.float() >= this.lossRate) this.#deliver(from, to, message)
   }
 
   #deliver(from: string, to: string, message: ReplicationMessage): void {
     const { agenda, random } = this.#world
     const receiver = this.#world.process(to)
-    const delay = random.float() < this.slowOf ? 20 + 400 * random.float() : 0.3 + 2 * random.float()
+    const delay = random.float() < this.delayRate ? 20 + 400 * random.float() : 0.3 + 2 * random.float()
     agenda.after(this.#clogMs(from, to) + delay, () => {
       const now = this.#world.process(to)
       // Drop the message if the receiver has crashed or restarted since it was sent.

@@ -16,8 +16,8 @@ import type {
 } from '../../src/protocols/replication/replica-host.ts'
 import { Replication } from '../../src/protocols/replication/replication.ts'
 import type { VersionVector } from '../../src/protocols/replication/version-vector.ts'
-import { Commits, type Disk, type Entry, statesOf } from './disk.ts'
-import { type Acting, Engine } from './engine.ts'
+import { type Disk, type Entry, GroupCommitter, statesOf } from './disk.ts'
+import { Engine, type Ownership } from './engine.ts'
 import type { Environment } from './environment.ts'
 import type { LossyNetwork } from './network.ts'
 import { Reads } from './reads.ts'
@@ -33,7 +33,7 @@ export interface Site {
   readonly skewMs: number
   readonly isFounder: boolean
   process: Process | undefined
-  readonly heardAt: Map<string, number>
+  readonly lastContactAt: Map<string, number>
   slowUntil: number
 }
 
@@ -66,10 +66,10 @@ export class Process implements ReplicaRecords, FollowUpHost {
   readonly replication: Replication
   readonly engine: Engine
   readonly reads: Reads
-  readonly acting = new Map<number, Acting>()
+  readonly acting = new Map<number, Ownership>()
   readonly #skewMs: number
-  readonly #commits: Commits
-  readonly #isGenerated = new Map<number, number>()
+  readonly #commits: GroupCommitter
+  readonly #actorCounts = new Map<number, number>()
   readonly #actor: number
   /** Changes to ranges that this member does not own. They are applied when their records are needed. */
   readonly #deferred = new Map<number, ChangeBatch[]>()
@@ -81,7 +81,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     this.#skewMs = skewMs
     disk.boot++
     this.#actor = world.mintActor(disk)
-    this.#commits = new Commits(disk, world.agenda, () => world.syncMs(disk.store))
+    this.#commits = new GroupCommitter(disk, world.agenda, () => world.syncMs(disk.store))
     const { actors, options, flaws } = world
     this.made = new Records(actors, options.ranges, flaws)
     this.made.replay(disk.entries)
@@ -96,7 +96,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
       // No wake-up is needed, because the process ticks continuously.
       awake: () => undefined,
       hole: (range, actor, n) =>
-        world.history.broken.push(`a hole in range ${range}: ${this.nameOf(actor)} ${n}`),
+        world.history.violations.push(`a hole in range ${range}: ${this.nameOf(actor)} ${n}`),
     }
     this.replication = new Replication(host, world.protocol, {
       self: disk.store,
@@ -133,7 +133,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
   crash(extra: number): void {
     this.isUp = false
     this.#commits.stop()
-    this.disk.cut(extra)
+    this.disk.truncateUnsynced(extra)
   }
 
   // --- ReplicaHost implementation
@@ -167,8 +167,8 @@ export class Process implements ReplicaRecords, FollowUpHost {
   }
 
   mintActor(range: number): number {
-    const count = (this.#isGenerated.get(range) ?? 0) + 1
-    this.#isGenerated.set(range, count)
+    const count = (this.#actorCounts.get(range) ?? 0) + 1
+    this.#actorCounts.set(range, count)
     return count === 1 ? this.#actor : this.world.mintActor(this.disk)
   }
 
@@ -182,7 +182,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
 
   load(range: number, ids: readonly string[], done: () => void): void {
     this.reads.read(range, () => {
-      this.#make(range)
+      this.#applyDeferred(range)
       return { ids, done }
     })
   }
@@ -194,21 +194,22 @@ export class Process implements ReplicaRecords, FollowUpHost {
     done: (heads: readonly RecordHead[], isLast: boolean) => void,
   ): void {
     this.reads.read(range, () => {
-      this.#make(range)
+      this.#applyDeferred(range)
       const heads = this.made.heads(range, after, limit)
       return { ids: heads.map(({ id }) => id), done: () => done(heads, heads.length < limit) }
     })
   }
 
   apply(range: number, actor: number, n: number, bytes: Uint8Array): void {
-    this.reads.mustHave(range, this.idOf(bytes))
+    this.reads.assertLoaded(range, this.idOf(bytes))
     this.world.checkDot(range, actor, n, bytes)
     this.made.apply(range, actor, n, bytes)
     this.#journal({ kind: 'change', range, actor, n, bytes })
   }
 
   defer(range: number, batch: ChangeBatch): void {
-    if (this.acting.has(range)) this.world.history.broken.push(`deferred: range ${range}, for which it acts`)
+    if (this.acting.has(range))
+      this.world.history.violations.push(`deferred: range ${range}, for which it acts`)
     for (const { actor, n, bytes } of changesOf(batch)) {
       this.world.checkDot(range, actor, n, bytes)
       this.#journal({ kind: 'change', range, actor, n, bytes })
@@ -225,7 +226,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     return this.#deferred.has(range)
   }
 
-  #make(range: number): void {
+  #applyDeferred(range: number): void {
     for (const batch of this.#deferred.get(range) ?? [])
       for (const { actor, n, bytes } of changesOf(batch)) this.made.apply(range, actor, n, bytes)
     this.#deferred.delete(range)
@@ -233,7 +234,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
 
   /** The task records with all deferred changes applied, for the checkers. */
   get records(): Records {
-    for (const range of [...this.#deferred.keys()]) this.#make(range)
+    for (const range of [...this.#deferred.keys()]) this.#applyDeferred(range)
     return this.made
   }
 
@@ -250,16 +251,16 @@ export class Process implements ReplicaRecords, FollowUpHost {
   }
 
   adopt(range: number, bytes: Uint8Array): void {
-    this.reads.mustHave(range, this.headOf(range, bytes).id)
+    this.reads.assertLoaded(range, this.headOf(range, bytes).id)
     // A whole record may arrive only during an active range copy.
     if (this.replication.replica(range)?.activeCopies.incoming === undefined)
-      this.world.history.broken.push(`copies: a record of range ${range} comes by a copy that has ended`)
+      this.world.history.violations.push(`copies: a record of range ${range} comes by a copy that has ended`)
     this.made.adopt(range, bytes)
     this.#journal({ kind: 'record', range, bytes })
   }
 
   takeRecreated(range: number): boolean {
-    return this.made.madeAgain.delete(range)
+    return this.made.recreatedRanges.delete(range)
   }
 
   headOf(range: number, bytes: Uint8Array): RecordHead {
@@ -267,12 +268,12 @@ export class Process implements ReplicaRecords, FollowUpHost {
   }
 
   hasRecord(range: number, id: string): boolean {
-    this.reads.mustHave(range, id)
+    this.reads.assertLoaded(range, id)
     return this.made.get(range, id) !== undefined
   }
 
   drop(range: number, id: string): void {
-    this.reads.mustHave(range, id)
+    this.reads.assertLoaded(range, id)
     this.#drop(range, id)
   }
 
@@ -293,7 +294,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
   }
 
   deleteRecords(range: number): void {
-    this.#judgeCustody(range)
+    this.#checkSafeToDelete(range)
     this.#deferred.delete(range)
     this.made.deleteAll(range)
     this.engine.forget(range)
@@ -304,7 +305,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
    * Checks that at least two other members, running or not, have a range before it is deleted here. This is weaker than
    * rule 7 of docs/internals/replication.md, which requires the whole replica list.
    */
-  #judgeCustody(range: number): void {
+  #checkSafeToDelete(range: number): void {
     const { sites, history } = this.world
     const applied = this.replication.replica(range)?.applied
     if (applied === undefined || applied.isEmpty) return
@@ -312,13 +313,13 @@ export class Process implements ReplicaRecords, FollowUpHost {
       site => site.disk !== this.disk && contextOf(site, range)?.contains(applied) === true,
     )
     if (holders.length < 2)
-      history.broken.push(
+      history.violations.push(
         `custody: ${this.store} let go of range ${range}, and of the others ${holders.length} have all of it`,
       )
   }
 
   encodeRecord(range: number, id: string): Uint8Array | undefined {
-    this.reads.mustHave(range, id)
+    this.reads.assertLoaded(range, id)
     return this.made.encode(range, id)
   }
 
@@ -336,7 +337,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
   }
 
   stable(range: number, vector: VersionVector): void {
-    this.#make(range)
+    this.#applyDeferred(range)
     const ended: TaskRecord[] = []
     for (const record of this.made.of(range).values()) {
       if (!vector.coversAll(record.dots)) continue
@@ -348,12 +349,12 @@ export class Process implements ReplicaRecords, FollowUpHost {
 
   acquire(range: number, unsure: boolean): void {
     if (unsure) this.world.history.unsure++
-    if (this.#deferred.has(range)) this.world.history.broken.push(`deferred: range ${range} is not whole`)
+    if (this.#deferred.has(range)) this.world.history.violations.push(`deferred: range ${range} is not whole`)
     const replica = this.replication.replica(range)
     const since = replica?.round?.startedAt ?? this.world.agenda.now
     const lists = new Map([[this.listOf(range), Number.POSITIVE_INFINITY]])
     // Include the replica lists that only the queried members know, because their responses must report those lists.
-    const asked = [...(replica?.round?.answers.keys() ?? [])]
+    const asked = [...(replica?.round?.responses.keys() ?? [])]
     const others = asked.map(store => this.world.process(store)?.replication.replica(range))
     for (const { members, formerAt, retiredAt } of [...others, replica].flatMap(
       each => each?.lists.all ?? [],
@@ -370,7 +371,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
   }
 
   overdue(range: number, beforeMs: number): string | undefined {
-    this.#make(range)
+    this.#applyDeferred(range)
     const at = this.now() - beforeMs
     for (const record of this.made.of(range).values()) {
       if (hasEnded(record) || this.made.isOutbox(range, record.id)) continue

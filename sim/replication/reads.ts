@@ -38,8 +38,8 @@ export class Reads {
     else this.#world.agenda.after(ms, run)
   }
 
-  mustHave(range: number, id: string): void {
+  assertLoaded(range: number, id: string): void {
     if (this.#loaded.has(`${range} ${id}`)) return
-    this.#world.history.broken.push(`reads: ${id} of range ${range} is not in memory at ${this.#store}`)
+    this.#world.history.violations.push(`reads: ${id} of range ${range} is not in memory at ${this.#store}`)
   }
 }

@@ -9,7 +9,7 @@ import { Run, type TaskRecord } from '../../src/model/task/record.ts'
 import type { Actors, Dot } from '../../src/model/task/versions.ts'
 import type { RecordHead } from '../../src/protocols/replication/replica-host.ts'
 import type { Entry } from './disk.ts'
-import type { Flaws } from './flaws.ts'
+import type { InjectedBugs } from './flaws.ts'
 
 const makeRun = (_: TaskRecord, instant: number, manual: boolean): Run => new Run(instant, manual)
 const out = new ByteWriter(4096)
@@ -17,14 +17,14 @@ const out = new ByteWriter(4096)
 export class Records {
   readonly #actors: Actors
   readonly #ranges: number
-  readonly #flaws: Flaws
+  readonly #flaws: InjectedBugs
   readonly #byRange = new Map<number, Map<string, TaskRecord>>()
   /** Maps each executed request to the dot of its change. */
   readonly requests = new Map<string, Dot & { readonly range: number }>()
   /** Ranges in which another member re-executed a create request whose task this member has already dropped. */
-  readonly madeAgain = new Set<number>()
+  readonly recreatedRanges = new Set<number>()
 
-  constructor(actors: Actors, ranges: number, flaws: Flaws) {
+  constructor(actors: Actors, ranges: number, flaws: InjectedBugs) {
     this.#actors = actors
     this.#ranges = ranges
     this.#flaws = flaws
@@ -86,16 +86,16 @@ export class Records {
   #remember({ definition, request }: Change, dot: Dot & { readonly range: number }): void {
     if (definition !== undefined) {
       const key = requestKey(dot.range, definition.caller, definition.requestNumber)
-      this.#looksBack(key, definition.id, dot)
+      this.#detectRecreation(key, definition.id, dot)
       if (!this.requests.has(key)) this.requests.set(key, dot)
     }
     if (request !== undefined) this.requests.set(requestKey(dot.range, request.caller, request.n), dot)
   }
 
-  #looksBack(key: string, id: string, { range, actor }: Dot & { readonly range: number }): void {
+  #detectRecreation(key: string, id: string, { range, actor }: Dot & { readonly range: number }): void {
     const before = this.requests.get(key)
     if (before !== undefined && before.actor !== actor && this.get(range, id) === undefined)
-      this.madeAgain.add(range)
+      this.recreatedRanges.add(range)
   }
 
   adopt(range: number, bytes: Uint8Array): void {
@@ -105,7 +105,7 @@ export class Records {
     // The request log arrives with the last chunk. Register this request now, so that a retry is recognized before
     // then.
     const dot = other.dots.find(({ actor }) => actor === other.actor)
-    if (dot !== undefined) this.#looksBack(key, other.id, { ...dot, range })
+    if (dot !== undefined) this.#detectRecreation(key, other.id, { ...dot, range })
     if (dot !== undefined && !this.requests.has(key)) this.requests.set(key, { ...dot, range })
     const mine = this.get(range, other.id)
     const compareActors = this.#actors.compare

@@ -15,7 +15,7 @@ interface Member {
   readonly at: number
 }
 
-const BADNESS = { live: 0, away: 1, gone: 2 } as const
+const STATE_PRECEDENCE = { live: 0, away: 1, gone: 2 } as const
 
 export class MemberTable {
   readonly members = new Map<string, Member>()
@@ -28,7 +28,7 @@ export class MemberTable {
       const order =
         member.boot - before.boot ||
         member.incarnation - before.incarnation ||
-        BADNESS[member.state] - BADNESS[before.state]
+        STATE_PRECEDENCE[member.state] - STATE_PRECEDENCE[before.state]
       if (order <= 0) return false
     }
     this.members.set(member.store, member)
@@ -36,20 +36,20 @@ export class MemberTable {
   }
 
   exchange(other: MemberTable): boolean {
-    let news = false
-    for (const member of other.members.values()) if (this.join(member)) news = true
+    let hasChanged = false
+    for (const member of other.members.values()) if (this.join(member)) hasChanged = true
     for (const store of other.removed) {
       if (this.removed.has(store)) continue
       this.removed.add(store)
-      news = true
+      hasChanged = true
     }
-    return news
+    return hasChanged
   }
 
   /** Builds a view. `countsLiveOnly` injects a bug that computes the write quorum from the live members only. */
-  view(replicas: number, ofLive = false): SimView {
+  view(replicas: number, countsLiveOnly = false): SimView {
     const stores = [...this.members.values()].filter(({ store }) => !this.removed.has(store))
-    const counted = ofLive ? stores.filter(({ state }) => state === 'live') : stores
+    const counted = countsLiveOnly ? stores.filter(({ state }) => state === 'live') : stores
     return new SimView(stores, replicas, counted.length)
   }
 }

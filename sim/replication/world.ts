@@ -4,9 +4,9 @@ import { SeededRandom } from '../seeded-random.ts'
 import { check } from './checkers.ts'
 import { Clients } from './clients.ts'
 import { Cluster } from './cluster.ts'
-import { FURTHER_MIXES, MIXES, type Mix } from './environment.ts'
+import { MIXES, type Mix, OPT_IN_MIXES } from './environment.ts'
 import { Faults } from './faults.ts'
-import type { Flaws } from './flaws.ts'
+import type { InjectedBugs } from './flaws.ts'
 
 export class World extends Cluster {
   readonly clients: Clients = new Clients(this)
@@ -17,29 +17,29 @@ export class World extends Cluster {
     const faults = new Faults(this)
     faults.begin(stormMs)
     this.clients.begin(stormMs)
-    this.agenda.until(stormMs)
+    this.agenda.runUntil(stormMs)
     faults.heal()
-    const { broken } = this.history
-    this.agenda.until(stormMs + healMs * 0.7)
+    const { violations: broken } = this.history
+    this.agenda.runUntil(stormMs + healMs * 0.7)
     broken.push(...check(this, 'healed'))
-    this.agenda.until(stormMs + healMs)
+    this.agenda.runUntil(stormMs + healMs)
     broken.push(...check(this, 'end'))
     return broken
   }
 }
 
 /** Creates the simulation for a seed. The seed determines all options that are not given. */
-export function worldOf(seed: number, mix?: Mix, flaws?: Flaws): World {
+export function worldOf(seed: number, mix?: Mix, flaws?: InjectedBugs): World {
   const random = new SeededRandom(`options ${seed}`)
   const stores = 3 + Math.floor(random.float() * 3)
   // The opt-in mixes use two replicas, because a third would repair the losses that some mutants cause.
-  const isFurther = FURTHER_MIXES.some(each => each === mix)
+  const isOptInMix = OPT_IN_MIXES.some(each => each === mix)
   const ranges = 2 ** (1 + Math.floor(random.float() * 2))
   return new World(
     {
       seed,
       stores,
-      replicas: isFurther ? 2 : 3,
+      replicas: isOptInMix ? 2 : 3,
       ranges,
       mix: mix ?? (MIXES[seed % MIXES.length] as Mix),
       stormMs: 9000,
@@ -49,7 +49,7 @@ export function worldOf(seed: number, mix?: Mix, flaws?: Flaws): World {
   )
 }
 
-export function runSeed(seed: number, mix?: Mix, flaws?: Flaws): string[] {
+export function runSeed(seed: number, mix?: Mix, flaws?: InjectedBugs): string[] {
   const world = worldOf(seed, mix, flaws)
   try {
     return world.run()

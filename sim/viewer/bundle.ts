@@ -16,7 +16,7 @@ export function bundle(entry: string): string {
   const add = (path: string): void => {
     if (seen.has(path)) return
     seen.add(path)
-    const code = stripped(readFileSync(path, 'utf8'))
+    const code = stripTypes(readFileSync(path, 'utf8'))
     for (const [, specifier] of code.matchAll(IMPORT)) add(join(dirname(path), specifier as string))
     parts.push(
       code
@@ -33,7 +33,7 @@ export function bundle(entry: string): string {
 }
 
 /** Strips TypeScript types, and suppresses Node's warning that the API is experimental. */
-function stripped(source: string): string {
+function stripTypes(source: string): string {
   const { emitWarning } = process
   process.emitWarning = () => {}
   try {

@@ -4,7 +4,7 @@
 export const ROWS = ['phases', 'faults', 'owners', 'state', 'view', 'acts', 'calls', 'runs', 'marks'] as const
 export type Row = (typeof ROWS)[number]
 
-interface KindOf {
+interface KindStyle {
   readonly row: Row
   /** Name of a CSS colour variable, without the leading `--`. */
   readonly tone: string
@@ -20,7 +20,7 @@ interface KindOf {
   readonly weight?: number
 }
 
-const DRAWN = {
+const KIND_STYLES = {
   phase: { row: 'phases', tone: 'quiet', title: 'phase of the run' },
   fault: { row: 'faults', tone: 'fault', title: 'fault: process', isContext: true, ends: 'ends' },
   'fault-net': { row: 'faults', tone: 'net', title: 'fault: links', isContext: true, ends: 'ends' },
@@ -89,8 +89,8 @@ const DRAWN = {
   worker: { row: 'marks', tone: 'fault', title: 'loses its worker', isContext: true, weight: 2 },
   clock: { row: 'marks', tone: 'clock', title: 'its wall clock is set', isContext: true, weight: 2 },
   note: { row: 'marks', tone: 'note', title: 'note of the trace', isContext: true },
-} as const satisfies Record<string, KindOf>
+} as const satisfies Record<string, KindStyle>
 
-export type Kind = keyof typeof DRAWN
-export const KINDS: Readonly<Record<Kind, KindOf>> = DRAWN
-export const KIND_NAMES = Object.keys(DRAWN) as Kind[]
+export type Kind = keyof typeof KIND_STYLES
+export const KINDS: Readonly<Record<Kind, KindStyle>> = KIND_STYLES
+export const KIND_NAMES = Object.keys(KIND_STYLES) as Kind[]

@@ -7,13 +7,13 @@ import type { MeshPlan } from '../mesh/planner.ts'
 import type { TraceNote } from '../trace.ts'
 import type { Kind } from './kinds.ts'
 import { ownershipItems } from './ownership.ts'
-import { type Item, inOrder, type Lane, type Recording } from './recording.ts'
-import { storyItems } from './stories.ts'
+import { type Item, type Lane, type Recording, sortAndClip } from './recording.ts'
+import { taskItems } from './stories.ts'
 import { viewItems } from './views.ts'
 
-const ALL = 0
-const USERS = 1
-const FIRST_NODE = 2
+const MESH_LANE = 0
+const CLIENT_LANE = 1
+const FIRST_NODE_LANE = 2
 
 const FAULT_KINDS: readonly (readonly [kind: Kind, faults: readonly string[]])[] = [
   ['fault-net', ['halves', 'isolate', 'one-way', 'loss', 'flip-flop', 'slow-links', 'clog']],
@@ -23,7 +23,7 @@ const FAULT_KINDS: readonly (readonly [kind: Kind, faults: readonly string[]])[]
 ]
 
 /** Matches trace notes that would duplicate other timeline items. */
-const TOLD = /^(?:ack|start|end|abort|n\d+ (?:sees|starts|joins)\b)/
+const REDUNDANT_NOTE = /^(?:ack|start|end|abort|n\d+ (?:sees|starts|joins)\b)/
 
 export function recordMesh(history: MeshHistory, plan: MeshPlan, notes: readonly TraceNote[]): Recording {
   const { tasks } = history
@@ -40,16 +40,16 @@ export function recordMesh(history: MeshHistory, plan: MeshPlan, notes: readonly
   const ranges = tasks === undefined ? 0 : (history.views[0]?.view.ranges ?? 0)
   const items = [
     ...phases(history, from),
-    ...strikes(history),
+    ...faultItems(history),
     ...states(history),
     ...viewItems(history.views, history.ends, nodeLane),
-    ...ownershipItems(history.acting, history.ends, {
+    ...ownershipItems(history.ownershipChanges, history.ends, {
       node: nodeLane,
-      all: ALL,
+      all: MESH_LANE,
       stopsAt: history.endedAt,
     }),
     ...marks(history),
-    ...notes.filter(({ text }) => !TOLD.test(text)).map(noteItem),
+    ...notes.filter(({ text }) => !REDUNDANT_NOTE.test(text)).map(noteItem),
   ]
   if (tasks !== undefined) {
     const callers = new Map<string, string>()
@@ -57,19 +57,19 @@ export function recordMesh(history: MeshHistory, plan: MeshPlan, notes: readonly
       ranges,
       caller: (hex: string) => {
         if (!callers.has(hex)) callers.set(hex, `c${callers.size}`)
-        return { lane: USERS, name: callers.get(hex) as string }
+        return { lane: CLIENT_LANE, name: callers.get(hex) as string }
       },
       worker: nodeLane,
       node: nodeLane,
       atOf: (wall: number) => wall - wallOffset,
     }
-    for (const story of tasks.stories.values()) items.push(...storyItems(story, places))
+    for (const taskLog of tasks.stories.values()) items.push(...taskItems(taskLog, places))
   }
-  return { lanes, items: inOrder(items, from, history.now), from, to: history.now, wallOffset, ranges }
+  return { lanes, items: sortAndClip(items, from, history.now), from, to: history.now, wallOffset, ranges }
 }
 
 function nodeLane(number: number): number {
-  return FIRST_NODE + number
+  return FIRST_NODE_LANE + number
 }
 
 function phases({ healedAt, agreedAt, endedAt, tasks, now }: MeshHistory, from: number): Item[] {
@@ -84,7 +84,7 @@ function phases({ healedAt, agreedAt, endedAt, tasks, now }: MeshHistory, from: 
   const known = instants.filter((each): each is [string, number] => Number.isFinite(each[1]))
   return known.map(([text, at], index) => ({
     kind: 'phase',
-    lane: ALL,
+    lane: MESH_LANE,
     from: at,
     to: known[index + 1]?.[1] ?? now,
     text,
@@ -92,18 +92,18 @@ function phases({ healedAt, agreedAt, endedAt, tasks, now }: MeshHistory, from: 
 }
 
 /** Shows each fault in the lanes of the affected nodes. Link faults also appear in the mesh lane. */
-function strikes({ strikes: all }: MeshHistory): Item[] {
+function faultItems({ injectedFaults: all }: MeshHistory): Item[] {
   return all.flatMap(({ fault, from, to, nodes, others }) => {
     const kind = FAULT_KINDS.find(([, faults]) => faults.includes(fault))?.[0] ?? 'fault'
     const sides = [nodes, others].filter(side => side.length > 0)
     const text = `${fault} ${sides.map(side => side.map(node => `n${node}`).join(' ')).join(' | ') || 'all links'}`
     const item = { kind, from, to, text }
     const concerned = [...nodes, ...others].map(nodeLane)
-    if (nodes.length === 0) return [{ ...item, lane: ALL }]
+    if (nodes.length === 0) return [{ ...item, lane: MESH_LANE }]
     const isOfLinks = kind === 'fault-net'
     const lanes = fault === 'halves' ? concerned : nodes.map(nodeLane)
     return [
-      ...(isOfLinks ? [{ ...item, lane: ALL, others: concerned }] : []),
+      ...(isOfLinks ? [{ ...item, lane: MESH_LANE, others: concerned }] : []),
       ...lanes.map(lane => ({ ...item, lane, others: concerned.filter(each => each !== lane) })),
     ]
   })
@@ -149,7 +149,7 @@ function states({ states: all, starts, now }: MeshHistory): Item[] {
 }
 
 function marks(history: MeshHistory): Item[] {
-  const { alarms, suspicions, founded, refusals, starts, tasks } = history
+  const { alarms, suspicions, founded, rejections: refusals, starts, tasks } = history
   const holderOf = new Map(starts.map(({ store, node }) => [store, node]))
   return [
     ...alarms.map(({ at, node, about, state, healthyMs, excuse }): Item => {
@@ -215,5 +215,5 @@ function marks(history: MeshHistory): Item[] {
 
 function noteItem({ at, text }: TraceNote): Item {
   const [, node] = /^n(\d+)\b/.exec(text) ?? []
-  return { kind: 'note', lane: node === undefined ? ALL : nodeLane(Number(node)), from: at, text }
+  return { kind: 'note', lane: node === undefined ? MESH_LANE : nodeLane(Number(node)), from: at, text }
 }

@@ -3,11 +3,11 @@
 import type { Boot, History } from '../history.ts'
 import type { TraceNote } from '../trace.ts'
 import type { Kind } from './kinds.ts'
-import { type Item, inOrder, type Recording } from './recording.ts'
-import { storyItems } from './stories.ts'
+import { type Item, type Recording, sortAndClip } from './recording.ts'
+import { taskItems } from './stories.ts'
 
-const ENGINE = 0
-const FIRST_CLIENT = 1
+const ENGINE_LANE = 0
+const FIRST_CLIENT_LANE = 1
 
 const DISTURBANCE_KINDS: Readonly<Record<string, Kind>> = {
   'slow-disk': 'fault-disk',
@@ -16,7 +16,7 @@ const DISTURBANCE_KINDS: Readonly<Record<string, Kind>> = {
 }
 
 /** Matches trace notes that would duplicate other timeline items. */
-const TOLD = /^(?:ack|start|end|abort) /
+const REDUNDANT_NOTE = /^(?:ack|start|end|abort) /
 
 export function recordNode(
   history: History,
@@ -31,10 +31,10 @@ export function recordNode(
     ranges: 0,
     caller: (hex: string) => {
       const number = numbers.get(hex) ?? 0
-      return { lane: FIRST_CLIENT + number, name: `client ${number}` }
+      return { lane: FIRST_CLIENT_LANE + number, name: `client ${number}` }
     },
-    worker: (number: number) => FIRST_CLIENT + number,
-    node: () => ENGINE,
+    worker: (number: number) => FIRST_CLIENT_LANE + number,
+    node: () => ENGINE_LANE,
     atOf: (wall: number) => {
       const at = history.reachedAt(wall, 0)
       return Number.isFinite(at) ? at : wall - wallOffset
@@ -48,7 +48,7 @@ export function recordNode(
       .map(
         (each): Item => ({
           kind: DISTURBANCE_KINDS[each.kind] ?? 'fault',
-          lane: ENGINE,
+          lane: ENGINE_LANE,
           from: each.from,
           to: each.to,
           text: each.kind,
@@ -57,7 +57,7 @@ export function recordNode(
     ...history.offsets.slice(1).map(
       ({ at, offset }, index): Item => ({
         kind: 'clock',
-        lane: ENGINE,
+        lane: ENGINE_LANE,
         from: at,
         text: `the wall clock jumps by ${(offset - (history.offsets[index]?.offset ?? 0)).toFixed(0)} ms`,
       }),
@@ -65,22 +65,22 @@ export function recordNode(
     ...history.workersLost.map(
       ({ at, client }): Item => ({
         kind: 'worker',
-        lane: FIRST_CLIENT + client,
+        lane: FIRST_CLIENT_LANE + client,
         from: at,
         text: `client ${client} loses its connection`,
       }),
     ),
     ...notes
-      .filter(({ text }) => !TOLD.test(text))
-      .map(({ at, text }): Item => ({ kind: 'note', lane: ENGINE, from: at, text })),
-    ...[...history.stories.values()].flatMap(story => storyItems(story, places)),
+      .filter(({ text }) => !REDUNDANT_NOTE.test(text))
+      .map(({ at, text }): Item => ({ kind: 'note', lane: ENGINE_LANE, from: at, text })),
+    ...[...history.stories.values()].flatMap(taskLog => taskItems(taskLog, places)),
   ]
   return {
     lanes: [
       { name: 'engine', title: 'the node' },
       ...clients.map((_, number) => ({ name: `client ${number}`, title: `calls and handlers` })),
     ],
-    items: inOrder(items, from, to),
+    items: sortAndClip(items, from, to),
     from,
     to,
     wallOffset,
@@ -97,7 +97,7 @@ function phases({ healedAt, endedAt }: History, from: number, to: number): Item[
   const known = instants.filter(([, at]) => Number.isFinite(at))
   return known.map(([text, at], index) => ({
     kind: 'phase',
-    lane: ENGINE,
+    lane: ENGINE_LANE,
     from: at,
     to: known[index + 1]?.[1] ?? to,
     text,
@@ -109,7 +109,7 @@ function stateItems(boot: Boot, next: Boot | undefined, runTo: number): Item[] {
   const nextAt = next?.startedAt ?? runTo
   const endedAt = boot.endedAt ?? nextAt
   const item = (kind: Kind, from: number, to: number, text: string): Item[] =>
-    to > from ? [{ kind, lane: ENGINE, from, to, text: `boot ${number} ${text}` }] : []
+    to > from ? [{ kind, lane: ENGINE_LANE, from, to, text: `boot ${number} ${text}` }] : []
   return [
     ...item('starting', startedAt, readyAt ?? endedAt, 'is starting'),
     ...(readyAt === undefined ? [] : item('up', readyAt, endedAt, 'is up')),

@@ -5,7 +5,7 @@
 
 import type { Item } from './recording.ts'
 
-interface ActingReport {
+interface OwnershipReport {
   readonly at: number
   readonly node: number
   readonly range: number
@@ -23,7 +23,7 @@ interface OwnershipPlaces {
 
 /** `ends` lists process exits, each of which implicitly releases all ranges of its node. */
 export function ownershipItems(
-  acting: readonly ActingReport[],
+  acting: readonly OwnershipReport[],
   ends: readonly { readonly at: number; readonly node: number }[],
   places: OwnershipPlaces,
 ): Item[] {
@@ -35,7 +35,7 @@ export function ownershipItems(
   const items: Item[] = []
   for (const { at, node, range, acts } of steps) {
     if (range === undefined) {
-      for (const owners of ranges.values()) owners.ceased(node, at)
+      for (const owners of ranges.values()) owners.onReleased(node, at)
       continue
     }
     let owners = ranges.get(range)
@@ -43,8 +43,8 @@ export function ownershipItems(
       owners = new RangeOwners(range, places, items)
       ranges.set(range, owners)
     }
-    if (acts) owners.began(node, at)
-    else owners.ceased(node, at)
+    if (acts) owners.onAcquired(node, at)
+    else owners.onReleased(node, at)
   }
   for (const owners of ranges.values()) owners.close()
   return items
@@ -66,7 +66,7 @@ class RangeOwners {
     this.#items = items
   }
 
-  began(node: number, at: number): void {
+  onAcquired(node: number, at: number): void {
     if (this.#since.has(node)) return
     const last = this.#last
     if (last !== undefined && last.node !== node) {
@@ -85,32 +85,32 @@ class RangeOwners {
     }
     this.#since.set(node, at)
     this.#last = { node, ceasedAt: undefined }
-    this.#counted(at)
+    this.#onOwnersChanged(at)
   }
 
-  ceased(node: number, at: number): void {
+  onReleased(node: number, at: number): void {
     const from = this.#since.get(node)
     if (from === undefined) return
     this.#since.delete(node)
-    this.#acted(node, from, at)
+    this.#addOwnerSpan(node, from, at)
     if (this.#last?.node === node) this.#last.ceasedAt = at
-    this.#counted(at)
+    this.#onOwnersChanged(at)
   }
 
   /** Closes all open periods at the end of the simulation. */
   close(): void {
-    for (const [node, from] of this.#since) this.#acted(node, from, Number.POSITIVE_INFINITY)
-    this.#counted(Number.POSITIVE_INFINITY, true)
+    for (const [node, from] of this.#since) this.#addOwnerSpan(node, from, Number.POSITIVE_INFINITY)
+    this.#onOwnersChanged(Number.POSITIVE_INFINITY, true)
   }
 
-  #acted(node: number, from: number, to: number): void {
+  #addOwnerSpan(node: number, from: number, to: number): void {
     const lane = this.#places.node(node)
     const text = `n${node} acts for range ${this.#range}`
     this.#items.push({ kind: 'acts', lane, range: this.#range, from, to, text })
   }
 
   /** Updates the periods with zero or several owners. */
-  #counted(at: number, isClosing = false): void {
+  #onOwnersChanged(at: number, isClosing = false): void {
     const nodes = [...this.#since.keys()]
     if (this.#unownedSince !== undefined && (nodes.length > 0 || isClosing)) {
       this.#span('unowned', this.#unownedSince, at, `nobody acts for range ${this.#range}`, [])

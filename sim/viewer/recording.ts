@@ -59,7 +59,7 @@ export interface Violation {
 export interface PageData {
   readonly title: string
   readonly facts: readonly Detail[]
-  readonly recording: Packed
+  readonly recording: PackedRecording
   readonly violations: readonly Violation[]
 }
 
@@ -77,14 +77,14 @@ type PackedItem = readonly [
   details: readonly Detail[] | 0,
 ]
 
-interface Packed extends Omit<Recording, 'items'> {
+interface PackedRecording extends Omit<Recording, 'items'> {
   readonly kinds: readonly string[]
   readonly tasks: readonly string[]
   readonly items: readonly PackedItem[]
 }
 
 /** Shrinks a recording to about a third by storing items as tuples, and each task ID only once. */
-export function packed({ items, ...rest }: Recording): Packed {
+export function packRecording({ items, ...rest }: Recording): PackedRecording {
   const tasks = new Map<string, number>()
   const numberOf = (task: string): number => {
     const known = tasks.get(task)
@@ -108,7 +108,7 @@ export function packed({ items, ...rest }: Recording): Packed {
   return { ...rest, kinds: KIND_NAMES, tasks: [...tasks.keys()], items: rows }
 }
 
-export function unpacked({ kinds, tasks, items, ...rest }: Packed): Recording {
+export function unpackRecording({ kinds, tasks, items, ...rest }: PackedRecording): Recording {
   return {
     ...rest,
     items: items.map(([kind, lane, from, length, text, task, range, others, details]) => ({
@@ -126,7 +126,7 @@ export function unpacked({ kinds, tasks, items, ...rest }: Packed): Recording {
 }
 
 /** Stably sorts items by start time. Drops items outside the simulated period, such as a due time on the next day. */
-export function inOrder(items: readonly Item[], from: number, to: number): Item[] {
+export function sortAndClip(items: readonly Item[], from: number, to: number): Item[] {
   return items.filter(each => each.from >= from && each.from <= to).sort((a, b) => a.from - b.from)
 }
 

@@ -1,11 +1,11 @@
 /** Converts a task's calls and attempts to timeline items, for both standalone and mesh simulations. */
 
 import { rangeOf } from '../../src/lib/hash.ts'
-import type { Attempt, Op, Story } from '../history.ts'
+import type { Attempt, Op, TaskLog } from '../history.ts'
 import type { Kind } from './kinds.ts'
 import type { Detail, Item } from './recording.ts'
 
-interface StoryPlaces {
+interface TaskLanes {
   /** Number of hash ranges, or 0 if ranges are not shown. */
   readonly ranges: number
   /** Returns the lane and display name for a caller ID. */
@@ -23,15 +23,15 @@ interface SentOp extends Op {
   readonly answers?: readonly { readonly at: number; readonly node: number; readonly code: string }[]
 }
 
-const GOOD = new Set(['created', 'replaced', 'exists', 'done'])
+const SUCCESS_CODES = new Set(['created', 'replaced', 'exists', 'done'])
 
-export function storyItems(story: Story, places: StoryPlaces): Item[] {
-  const range = places.ranges === 0 ? undefined : rangeOf(story.id, places.ranges)
-  const of = { task: story.id, range }
+export function taskItems(taskLog: TaskLog, places: TaskLanes): Item[] {
+  const range = places.ranges === 0 ? undefined : rangeOf(taskLog.id, places.ranges)
+  const of = { task: taskLog.id, range }
   return [
-    ...story.ops.flatMap(op => callItems(op, of, places)),
-    ...story.attempts.flatMap(attempt => attemptItems(attempt, of, places)),
-    ...story.ends.map(
+    ...taskLog.ops.flatMap(op => callItems(op, of, places)),
+    ...taskLog.attempts.flatMap(attempt => attemptItems(attempt, of, places)),
+    ...taskLog.ends.map(
       ({ runId, state, at, from }): Item => ({
         ...of,
         kind: 'ended',
@@ -43,13 +43,18 @@ export function storyItems(story: Story, places: StoryPlaces): Item[] {
   ]
 }
 
-function callItems(op: SentOp, of: Pick<Item, 'task' | 'range'>, places: StoryPlaces): Item[] {
+function callItems(op: SentOp, of: Pick<Item, 'task' | 'range'>, places: TaskLanes): Item[] {
   const { method, n, ackAt, outcome, sends = [], answers = [] } = op
   const { lane, name } = places.caller(op.caller)
   const call = `${method} ${op.target} n=${n} of ${name}`
   const kind: Kind =
-    ackAt === undefined ? 'unanswered' : GOOD.has(outcome as string) || op.unknown ? 'call' : 'refused'
-  const said = ackAt === undefined ? 'never answered' : `${outcome}${op.unknown ? ', effect unknown' : ''}`
+    ackAt === undefined
+      ? 'unanswered'
+      : SUCCESS_CODES.has(outcome as string) || op.unknown
+        ? 'call'
+        : 'refused'
+  const outcomeText =
+    ackAt === undefined ? 'never answered' : `${outcome}${op.unknown ? ', effect unknown' : ''}`
   const others = [...new Set(sends.map(({ node }) => places.node(node)))]
   return [
     {
@@ -58,7 +63,7 @@ function callItems(op: SentOp, of: Pick<Item, 'task' | 'range'>, places: StoryPl
       lane,
       from: op.sentAt,
       to: ackAt ?? Number.POSITIVE_INFINITY,
-      text: `${call}: ${said}`,
+      text: `${call}: ${outcomeText}`,
       others,
       details: detailsOf(op, places),
     },
@@ -77,7 +82,7 @@ function callItems(op: SentOp, of: Pick<Item, 'task' | 'range'>, places: StoryPl
     ...answers.map(
       ({ at, node, code }): Item => ({
         ...of,
-        kind: GOOD.has(code) ? 'answer' : 'no-answer',
+        kind: SUCCESS_CODES.has(code) ? 'answer' : 'no-answer',
         lane: places.node(node),
         from: at,
         text: `n${node} answers ${code}: ${call}`,
@@ -86,7 +91,7 @@ function callItems(op: SentOp, of: Pick<Item, 'task' | 'range'>, places: StoryPl
   ]
 }
 
-function detailsOf({ spec, answer, sendCount, madeAtWall }: Op, places: StoryPlaces): Detail[] {
+function detailsOf({ spec, answer, sendCount, madeAtWall }: Op, places: TaskLanes): Detail[] {
   const details: Detail[] = [['made at', wall(madeAtWall)]]
   if (sendCount > 1) details.push(['sent', `${sendCount} times`])
   if (answer !== undefined) details.push(['answer', JSON.stringify(answer)])
@@ -99,7 +104,7 @@ function detailsOf({ spec, answer, sendCount, madeAtWall }: Op, places: StoryPla
   return details
 }
 
-function attemptItems(attempt: Attempt, of: Pick<Item, 'task' | 'range'>, places: StoryPlaces): Item[] {
+function attemptItems(attempt: Attempt, of: Pick<Item, 'task' | 'range'>, places: TaskLanes): Item[] {
   const { runId, startedAt, endedAt, end, abortedAt, abortReason } = attempt
   const name = `${runId} attempt ${attempt.attempt}`
   const kind: Kind = end === undefined ? 'running' : end === 'fatal' ? 'failed' : end
@@ -140,7 +145,7 @@ function attemptItems(attempt: Attempt, of: Pick<Item, 'task' | 'range'>, places
   return items
 }
 
-function instant(at: number, places: StoryPlaces): string {
+function instant(at: number, places: TaskLanes): string {
   return `${wall(at)}, ${(places.atOf(at) / 1000).toFixed(3)} s`
 }
 

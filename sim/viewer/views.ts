@@ -1,6 +1,6 @@
 /** Converts each node's membership views to timeline items. */
 
-import type { MemberView, ViewStore } from '../../src/protocols/membership/view.ts'
+import type { MemberView, ViewMember } from '../../src/protocols/membership/view.ts'
 import type { Item } from './recording.ts'
 
 interface Report {
@@ -46,7 +46,7 @@ function countsOf({ stores }: MemberView): string {
   return counts.join(', ') || 'nobody'
 }
 
-function memberOf({ node, boot, store, zone }: ViewStore): string {
+function memberOf({ node, boot, store, zone }: ViewMember): string {
   return `${node} boot ${boot}, store ${store.slice(0, 6)}${zone === '' ? '' : `, zone ${zone}`}`
 }
 

@@ -18,52 +18,52 @@ export function violationsOf(faults: readonly string[], recording: Recording): V
 
 function violationOf(fault: string, recording: Recording, tasks: readonly string[]): Violation {
   const [first = '', ...lines] = fault.split('\n')
-  const [, checker = '', words = first] = /^([a-z-]+): (.*)$/.exec(first) ?? []
-  const task = taskIn(words, tasks)
-  const ranges = new Set([...words.matchAll(/\branges? (\d+)\b/g)].map(([, range]) => Number(range)))
+  const [, checker = '', message = first] = /^([a-z-]+): (.*)$/.exec(first) ?? []
+  const task = taskIn(message, tasks)
+  const ranges = new Set([...message.matchAll(/\branges? (\d+)\b/g)].map(([, range]) => Number(range)))
   if (task !== undefined && recording.ranges > 0) ranges.add(rangeOf(task, recording.ranges))
-  const { from, to } = whenOf(words, task, recording)
+  const { from, to } = timeSpanOf(message, task, recording)
   return {
     checker,
-    text: words,
+    text: message,
     more: lines.join('\n'),
     task,
     ranges: [...ranges].filter(range => range < recording.ranges),
-    lanes: lanesIn(words, recording),
+    lanes: lanesIn(message, recording),
     from,
     to,
   }
 }
 
 /** Returns the longest task ID in the message, because one ID may be a prefix of another. */
-function taskIn(words: string, tasks: readonly string[]): string | undefined {
+function taskIn(message: string, tasks: readonly string[]): string | undefined {
   let found: string | undefined
   for (const task of tasks) {
-    const at = words.indexOf(task)
+    const at = message.indexOf(task)
     if (at < 0 || task.length <= (found?.length ?? 0)) continue
-    const [before, after] = [words[at - 1] ?? ' ', words[at + task.length] ?? ' ']
+    const [before, after] = [message[at - 1] ?? ' ', message[at + task.length] ?? ' ']
     // Allow `@` after the ID, so that a run ID such as key-3@1735689600000 matches its task.
     if (!/[\w-]/.test(before) && !/[\w-]/.test(after)) found = task
   }
   return found
 }
 
-function lanesIn(words: string, { lanes }: Recording): number[] {
-  const names = [...words.matchAll(/\bn(?:ode )?(\d+)\b/g)].map(([, number]) => `n${number}`)
-  const clients = [...words.matchAll(/\bclient (\d+)\b/g)].map(([name]) => name)
+function lanesIn(message: string, { lanes }: Recording): number[] {
+  const names = [...message.matchAll(/\bn(?:ode )?(\d+)\b/g)].map(([, number]) => `n${number}`)
+  const clients = [...message.matchAll(/\bclient (\d+)\b/g)].map(([name]) => name)
   const found = [...names, ...clients].map(name => lanes.findIndex(lane => lane.name === name))
   return [...new Set(found)].filter(lane => lane >= 0)
 }
 
-function whenOf(
-  words: string,
+function timeSpanOf(
+  message: string,
   task: string | undefined,
   { items, from, to }: Recording,
 ): { from: number; to: number } {
   const isInRun = (at: number): boolean => at >= from - 1 && at <= to + 1
   const instants = [
-    ...[...words.matchAll(IN_SECONDS)].map(([, seconds]) => Number(seconds) * 1000),
-    ...[...words.matchAll(IN_MS)].map(([, ms]) => Number(ms)),
+    ...[...message.matchAll(IN_SECONDS)].map(([, seconds]) => Number(seconds) * 1000),
+    ...[...message.matchAll(IN_MS)].map(([, ms]) => Number(ms)),
   ].filter(isInRun)
   if (instants.length > 0) return { from: Math.min(...instants), to: Math.max(...instants) }
   // The message mentions no time, so use the task's last event or the end of the simulation.

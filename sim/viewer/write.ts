@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { bundle } from './bundle.ts'
-import { type Detail, type PageData, packed, type Recording } from './recording.ts'
+import { type Detail, type PageData, packRecording, type Recording } from './recording.ts'
 import { violationsOf } from './violations.ts'
 
 export interface PageParts {
@@ -14,23 +14,23 @@ export interface PageParts {
   readonly faults: readonly string[]
 }
 
-export function pageOf({ title, facts, recording, faults }: PageParts): string {
+export function renderViewerHtml({ title, facts, recording, faults }: PageParts): string {
   const data: PageData = {
     title,
     facts,
-    recording: packed(recording),
+    recording: packRecording(recording),
     violations: violationsOf(faults, recording),
   }
-  return filled(read('page.html'), {
+  return fillTemplate(read('page.html'), {
     PAGE_TITLE: escapedText(title),
     '/* page.css */': `${read('colours.css')}${read('page.css')}`,
-    '// browser/main.ts': bundle(here('browser/main.ts')),
+    '// browser/main.ts': bundle(resolveAsset('browser/main.ts')),
     '"PAGE_DATA"': escapedJson(data),
   })
 }
 
 /** Replaces the placeholders in one pass, so that inserted text is never treated as a placeholder. */
-function filled(template: string, parts: Readonly<Record<string, string>>): string {
+function fillTemplate(template: string, parts: Readonly<Record<string, string>>): string {
   const places = Object.keys(parts).map(place => place.replaceAll(/[.*]/g, '\\$&'))
   return template.replaceAll(new RegExp(places.join('|'), 'g'), place => parts[place] ?? '')
 }
@@ -45,9 +45,9 @@ function escapedText(text: string): string {
 }
 
 function read(name: string): string {
-  return readFileSync(here(name), 'utf8')
+  return readFileSync(resolveAsset(name), 'utf8')
 }
 
-function here(name: string): string {
+function resolveAsset(name: string): string {
   return fileURLToPath(new URL(name, import.meta.url))
 }

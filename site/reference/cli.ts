@@ -3,7 +3,7 @@
 import type { OptionSpec } from '../../src/cli/flags.ts'
 import type { CommandSpec } from '../../src/cli/specs/command.ts'
 import { COMMAND_GROUPS } from '../../src/cli/specs/groups.ts'
-import { NODE } from '../../src/cli/specs/options.ts'
+import { CONNECTION_OPTIONS } from '../../src/cli/specs/options.ts'
 import { code, escaped, fence, type Pages, page, sentence, table } from './markdown.ts'
 
 const CONVENTIONS = `## How a command finds its node
@@ -67,7 +67,7 @@ export function cliPages(): Pages {
       list.join('\n'),
       '## Shared options',
       'Commands that connect to a node accept these options.',
-      optionTable(NODE),
+      optionTable(CONNECTION_OPTIONS),
       CONVENTIONS,
     ),
   }
@@ -85,7 +85,7 @@ function section({
   examples,
   also = [],
 }: CommandSpec): string[] {
-  const hasShared = NODE.every(option => options.includes(option))
+  const hasShared = CONNECTION_OPTIONS.every(option => options.includes(option))
   const usage = words.map(word => {
     const text = word.many ? `${word.name}...` : word.name
     return word.optional ? `[${text}]` : `<${text}>`
@@ -101,7 +101,7 @@ function section({
       ['Argument', 'Description'],
       words.map(word => [code(word.name), describe(word)]),
     ),
-    optionTable(options.filter(option => !hasShared || !NODE.includes(option))),
+    optionTable(options.filter(option => !hasShared || !CONNECTION_OPTIONS.includes(option))),
     hasShared ? 'This command also accepts the [shared options](README.md#shared-options).' : '',
     also.length > 0 ? `Aliases: ${also.map(alias).join(', ')}.` : '',
   ]

@@ -1,8 +1,8 @@
 /** The metrics reference, collected from a sample node state in which every metric has a value. */
 
-import { ofProcess } from '../../src/adapters/monitoring/monitor.ts'
+import { processMetrics } from '../../src/adapters/monitoring/monitor.ts'
 import { RunTotals } from '../../src/engine/events/events.ts'
-import { type Metric, metricsOf } from '../../src/engine/metrics.ts'
+import { collectMetrics, type Metric } from '../../src/engine/metrics.ts'
 import type { StatusView } from '../../src/model/task/views.ts'
 import { code, page, sentence } from './markdown.ts'
 
@@ -18,7 +18,7 @@ export async function metricsPage(): Promise<string> {
   const totals = new RunTotals()
   const { lag } = totals.of('sample')
   const collect = (mesh: object | null): Metric[] =>
-    metricsOf({
+    collectMetrics({
       status: { ...STATUS, mesh } as unknown as StatusView,
       totals,
       waiting: new Map(),
@@ -29,7 +29,7 @@ export async function metricsPage(): Promise<string> {
     ({ name }) => !standalone.some(each => each.name === name),
   )
   const idle = { longestMs: 0 }
-  const resources = await ofProcess({ bytes: async () => 0 }, { engine: idle, user: idle })
+  const resources = await processMetrics({ bytes: async () => 0 }, { engine: idle, user: idle })
   return page(
     'Prometheus metrics',
     INTRODUCTION,

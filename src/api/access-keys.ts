@@ -11,14 +11,14 @@ import { CarillonError, isCarillonError } from '../errors.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import { parseDuration } from '../model/task/schedule/duration.ts'
 import {
+  ACCESS_KEY_PREFIX,
   type AccessKeyCalls,
   type AccessKeyView,
   type ApiCaller,
-  KEY_HEAD,
   type NewAccessKey,
-  OWNER,
   ROLES,
   type Role,
+  TOKEN_CALLER_NAME,
 } from './contracts/access.ts'
 import { type SettingEntries, type SharedSettings, SingleFlight } from './settings.ts'
 
@@ -28,8 +28,8 @@ const NAME_PATTERN = /^[A-Za-z0-9_.:@-]{1,100}$/
 /** The node unsubscribes from the setting if no request has used a key for this long. */
 const IDLE_MS = 60_000
 /** Minimum time between reloads, so that requests with invalid keys cannot overload the mesh. */
-const ASK_MS = 200
-const ANSWER_MS = 5000
+const RELOAD_INTERVAL_MS = 200
+const READ_TIMEOUT_MS = 5000
 
 /** An access key as stored in the setting, under the key's name. */
 interface StoredKey {
@@ -44,10 +44,10 @@ export class AccessKeys implements AccessKeyCalls {
   readonly #settings: SharedSettings
   readonly #now: () => number
   /** Access keys by hash. The cache is only as fresh as the last reload, unless this node subscribes to the setting. */
-  #known: ReadonlyMap<string, AccessKeyView> = new Map()
-  #end: (() => void) | undefined
-  #idle: ReturnType<typeof setTimeout> | undefined
-  readonly #asked = new SingleFlight(() => this.#read(), ASK_MS)
+  #keysByHash: ReadonlyMap<string, AccessKeyView> = new Map()
+  #unsubscribe: (() => void) | undefined
+  #idleTimer: ReturnType<typeof setTimeout> | undefined
+  readonly #reloader = new SingleFlight(() => this.#read(), RELOAD_INTERVAL_MS)
 
   constructor(settings: SharedSettings, now: () => number) {
     this.#settings = settings
@@ -59,9 +59,9 @@ export class AccessKeys implements AccessKeyCalls {
     { signal }: { readonly signal?: AbortSignal } = {},
   ): Promise<ApiCaller | undefined> {
     const hash = tokenHash(key)
-    if (this.#end === undefined || !this.#known.has(hash)) await this.#ask(signal)
-    const found = this.#known.get(hash)
-    if (found !== undefined) this.#follow()
+    if (this.#unsubscribe === undefined || !this.#keysByHash.has(hash)) await this.#reload(signal)
+    const found = this.#keysByHash.get(hash)
+    if (found !== undefined) this.#subscribe()
     if (found === undefined || (found.endsAt !== null && found.endsAt <= this.#now())) return undefined
     return { name: found.name, role: found.role }
   }
@@ -71,12 +71,16 @@ export class AccessKeys implements AccessKeyCalls {
   }
 
   async add({ name, role, ttl }: NewAccessKey): Promise<AccessKeyView & { readonly key: string }> {
-    if (typeof name !== 'string' || !NAME_PATTERN.test(name) || name === OWNER)
-      throw invalid('name', name, `a name of 1 to 100 letters, digits and _ . : @ - other than '${OWNER}'`)
+    if (typeof name !== 'string' || !NAME_PATTERN.test(name) || name === TOKEN_CALLER_NAME)
+      throw invalid(
+        'name',
+        name,
+        `a name of 1 to 100 letters, digits and _ . : @ - other than '${TOKEN_CALLER_NAME}'`,
+      )
     if (!ROLES.includes(role)) throw invalid('role', role, `one of ${ROLES.join(', ')}`)
     const createdAt = Math.floor(this.#now())
     const endsAt = ttl === undefined ? null : createdAt + parseDuration(ttl, 'ttl')
-    const key = KEY_HEAD + randomBytes(KEY_BYTES).toString('base64url')
+    const key = ACCESS_KEY_PREFIX + randomBytes(KEY_BYTES).toString('base64url')
     const stored: StoredKey = { role, hash: tokenHash(key), createdAt, endsAt }
     try {
       await this.#settings.change(SETTING, name, stored, null)
@@ -91,27 +95,27 @@ export class AccessKeys implements AccessKeyCalls {
   }
 
   async revoke(name: string): Promise<boolean> {
-    let wasThere = false
+    let existed = false
     await this.#settings.update<StoredKey>(SETTING, name, stored => {
-      wasThere = stored !== undefined
+      existed = stored !== undefined
       return null
     })
     // Remove the key from the local cache now. Other nodes receive the change within a second.
-    this.#known = new Map([...this.#known].filter(([, each]) => each.name !== name))
-    return wasThere
+    this.#keysByHash = new Map([...this.#keysByHash].filter(([, each]) => each.name !== name))
+    return existed
   }
 
-  async #ask(signal: AbortSignal | undefined): Promise<void> {
-    await this.#asked.answered()
+  async #reload(signal: AbortSignal | undefined): Promise<void> {
+    await this.#reloader.refresh()
     signal?.throwIfAborted()
   }
 
   async #read(): Promise<void> {
-    const over = AbortSignal.timeout(ANSWER_MS)
+    const timeout = AbortSignal.timeout(READ_TIMEOUT_MS)
     try {
-      this.#learn(await this.#settings.read(SETTING, { signal: over }))
+      this.#updateCache(await this.#settings.read(SETTING, { signal: timeout }))
     } catch (error) {
-      if (!over.aborted) throw error
+      if (!timeout.aborted) throw error
       throw new CarillonError(
         'NOT_OWNER',
         'Cannot load the access keys, because the mesh is not responding. Try again.',
@@ -119,17 +123,17 @@ export class AccessKeys implements AccessKeyCalls {
     }
   }
 
-  #learn(entries: SettingEntries): void {
-    this.#known = byHash(entries)
+  #updateCache(entries: SettingEntries): void {
+    this.#keysByHash = byHash(entries)
   }
 
-  #follow(): void {
-    this.#end ??= this.#settings.watch(SETTING, entries => this.#learn(entries))
-    if (this.#idle !== undefined) return void this.#idle.refresh()
-    this.#idle = setTimeout(() => {
-      this.#end?.()
-      this.#end = undefined
-      this.#idle = undefined
+  #subscribe(): void {
+    this.#unsubscribe ??= this.#settings.watch(SETTING, entries => this.#updateCache(entries))
+    if (this.#idleTimer !== undefined) return void this.#idleTimer.refresh()
+    this.#idleTimer = setTimeout(() => {
+      this.#unsubscribe?.()
+      this.#unsubscribe = undefined
+      this.#idleTimer = undefined
     }, IDLE_MS).unref()
   }
 }

@@ -41,17 +41,17 @@ export class AlertCalls implements Alerts {
   }
 
   async remove(name: string, options?: CallOptions): Promise<boolean> {
-    let was = false
+    let existed = false
     await this.#settings.update(
       'alerts',
       checkAlertName(name),
       known => {
-        was = known !== undefined
+        existed = known !== undefined
         return null
       },
       options,
     )
-    return was
+    return existed
   }
 
   async test(name: string, options?: CallOptions): Promise<void> {

@@ -14,7 +14,7 @@ import type { CallOptions } from './types.ts'
 
 interface HttpAddressesParts {
   readonly settings: SharedSettings
-  readonly isAlone: boolean
+  readonly isStandalone: boolean
   readonly ready: (options: CallOptions) => Promise<void>
   readonly status: (options: CallOptions) => Promise<StatusView>
   readonly ring: (options: CallOptions) => Promise<RingView>
@@ -31,7 +31,7 @@ export interface OwnApi {
 }
 
 /** A member's entry in the setting, stored under its store ID. */
-interface Announced {
+interface AddressEntry {
   readonly urls: readonly string[]
   readonly machine: string
   /** The SHA-256 hash of the token, in hex. Empty if other nodes must not accept the token. */
@@ -44,35 +44,35 @@ interface Announced {
 
 const SETTING = 'http-addresses'
 /** Minimum time between reloads, so that requests from unknown origins cannot overload the mesh. */
-const ASK_MS = 200
+const RELOAD_INTERVAL_MS = 200
 /** How long `list()` may return the cached members. */
-const LIST_MS = 1000
+const LIST_CACHE_MS = 1000
 /** How long cached tokens and origins are trusted. This limits how long other nodes accept a replaced token. */
-const FRESH_MS = 5000
-const ANSWER_MS = 3000
-const AGAIN_MS = 2000
+const AUTH_CACHE_MS = 5000
+const READ_TIMEOUT_MS = 3000
+const ANNOUNCE_RETRY_MS = 2000
 /** How long the entry of a non-member is retained. Its dashboard may still be open, or it may have only just joined. */
-const LEFT_MS = 24 * 3_600_000
+const DEPARTED_RETENTION_MS = 24 * 3_600_000
 
-interface Known extends MemberApi {
+interface CachedMember extends MemberApi {
   readonly token: string
 }
 
 export class HttpAddresses implements MemberApis {
   readonly #parts: HttpAddressesParts
   readonly #stopped = new AbortController()
-  readonly #asked: SingleFlight
+  readonly #reloader: SingleFlight
   #own: OwnApi | undefined
   #store = ''
-  #known: readonly Known[] = []
+  #members: readonly CachedMember[] = []
   /** Allowed dashboard origins: the URLs of current and recently departed members. */
-  #pages: readonly string[] = []
+  #dashboardOrigins: readonly string[] = []
   /** When the last reload finished or timed out. */
-  #knownAt = Number.NEGATIVE_INFINITY
+  #loadedAt = Number.NEGATIVE_INFINITY
 
   constructor(parts: HttpAddressesParts) {
     this.#parts = parts
-    this.#asked = new SingleFlight(() => this.#ask(), ASK_MS)
+    this.#reloader = new SingleFlight(() => this.#reload(), RELOAD_INTERVAL_MS)
   }
 
   /** Publishes this node's API address in the background, and retries until the mesh accepts the write. */
@@ -86,79 +86,79 @@ export class HttpAddresses implements MemberApis {
   }
 
   async list(): Promise<readonly MemberApi[]> {
-    if (performance.now() - this.#knownAt > LIST_MS) await this.#asked.answered()
-    return this.#known.map(({ token: _, ...member }) => member)
+    if (performance.now() - this.#loadedAt > LIST_CACHE_MS) await this.#reloader.refresh()
+    return this.#members.map(({ token: _, ...member }) => member)
   }
 
   /** A cached origin is accepted without waiting for a reload. This is safe because the request still needs a token. */
-  async isPage(origin: string): Promise<boolean> {
-    const isKnown = (): boolean => this.#pages.some(url => isSameOrigin(url, origin))
+  async isDashboardOrigin(origin: string): Promise<boolean> {
+    const isKnown = (): boolean => this.#dashboardOrigins.some(url => isSameOrigin(url, origin))
     if (isKnown() && this.#isFresh()) return true
-    const asked = this.#asked.answered().catch(() => undefined)
+    const reloaded = this.#reloader.refresh().catch(() => undefined)
     if (isKnown()) return true
-    await asked
+    await reloaded
     return isKnown()
   }
 
   /** Reloads a stale cache first, because the token may have been replaced or its node may have left. */
-  async isToken(text: string): Promise<boolean> {
+  async isMemberToken(text: string): Promise<boolean> {
     if (this.#own === undefined || this.#own.ownTokenOnly) return false
     const hash = tokenHash(text)
-    const isKnown = (): boolean => this.#known.some(({ token }) => token === hash)
+    const isKnown = (): boolean => this.#members.some(({ token }) => token === hash)
     if (isKnown() && this.#isFresh()) return true
-    await this.#asked.answered().catch(() => undefined)
+    await this.#reloader.refresh().catch(() => undefined)
     return isKnown()
   }
 
   #isFresh(): boolean {
-    return performance.now() - this.#knownAt < FRESH_MS
+    return performance.now() - this.#loadedAt < AUTH_CACHE_MS
   }
 
   /** Reloads the members' addresses. Keeps the cached addresses if the mesh does not respond. */
-  async #ask(): Promise<void> {
-    const { settings, ring, status, isAlone } = this.#parts
+  async #reload(): Promise<void> {
+    const { settings, ring, status, isStandalone: isAlone } = this.#parts
     const own = this.#own
     if (own === undefined) return
-    const signal = AbortSignal.any([this.#stopped.signal, AbortSignal.timeout(ANSWER_MS)])
+    const signal = AbortSignal.any([this.#stopped.signal, AbortSignal.timeout(READ_TIMEOUT_MS)])
     try {
       if (this.#store === '') this.#store = (await status({ signal })).store
-      const self: Known = {
+      const self: CachedMember = {
         ...{ node: this.#store, store: this.#store, state: 'live', self: true, urls: own.urls },
         token: tokenHash(own.token),
       }
-      if (this.#known.length === 0) {
-        this.#known = [self]
-        this.#pages = own.urls
+      if (this.#members.length === 0) {
+        this.#members = [self]
+        this.#dashboardOrigins = own.urls
       }
       if (!isAlone) {
         const [entries, { nodes }] = await Promise.all([settings.read(SETTING, { signal }), ring({ signal })])
         const stores = nodes.flatMap(({ node, stores }) => stores.map(each => ({ ...each, node })))
-        const urlsOf = ({ urls, machine }: Announced): readonly string[] =>
+        const urlsOf = ({ urls, machine }: AddressEntry): readonly string[] =>
           urls.filter(url => machine === own.machine || !isLoopback(url))
-        this.#known = stores.flatMap((member): Known[] => {
+        this.#members = stores.flatMap((member): CachedMember[] => {
           if (member.store === this.#store) return [{ ...self, ...member }]
-          const announced = entries.get(member.store)?.value as Announced | undefined
+          const announced = entries.get(member.store)?.value as AddressEntry | undefined
           if (announced === undefined) return []
           return [{ ...member, self: false, urls: urlsOf(announced), token: announced.token }]
         })
-        const others = [...entries.values()].flatMap(({ value }) => urlsOf(value as Announced))
-        this.#pages = [...own.urls, ...others]
+        const others = [...entries.values()].flatMap(({ value }) => urlsOf(value as AddressEntry))
+        this.#dashboardOrigins = [...own.urls, ...others]
       }
     } catch (error) {
-      if (this.#known.length === 0) throw error
+      if (this.#members.length === 0) throw error
     }
-    this.#knownAt = performance.now()
+    this.#loadedAt = performance.now()
   }
 
   async #announce(own: OwnApi): Promise<void> {
     const { signal } = this.#stopped
-    while (!this.#parts.isAlone && !signal.aborted) {
+    while (!this.#parts.isStandalone && !signal.aborted) {
       try {
         await this.#write(own)
-        return void (await this.#asked.answered())
+        return void (await this.#reloader.refresh())
       } catch {
         // The mesh is unavailable, or runs an older version that does not support this setting.
-        await new Promise<void>(resolve => setTimeout(resolve, AGAIN_MS).unref())
+        await new Promise<void>(resolve => setTimeout(resolve, ANNOUNCE_RETRY_MS).unref())
       }
     }
   }
@@ -170,17 +170,17 @@ export class HttpAddresses implements MemberApis {
     const { store } = await status({ signal })
     const at = Math.floor(now())
     const entries = await settings.read(SETTING, { signal })
-    const known = entries.get(store)?.value as Announced | undefined
-    const value: Announced = { urls, machine, token: ownTokenOnly ? '' : tokenHash(token), at }
+    const known = entries.get(store)?.value as AddressEntry | undefined
+    const value: AddressEntry = { urls, machine, token: ownTokenOnly ? '' : tokenHash(token), at }
     if (known === undefined || JSON.stringify({ ...known, at }) !== JSON.stringify(value))
-      await settings.update<Announced>(SETTING, store, () => value, { signal })
+      await settings.update<AddressEntry>(SETTING, store, () => value, { signal })
     const members = new Set(
       (await ring({ signal })).nodes.flatMap(node => node.stores.map(each => each.store)),
     )
     for (const [name, { value: announced, version }] of entries) {
       if (members.has(name)) continue
-      const { leftAt, ...entry } = announced as Announced
-      if (leftAt !== undefined && leftAt >= at - LEFT_MS) continue
+      const { leftAt, ...entry } = announced as AddressEntry
+      if (leftAt !== undefined && leftAt >= at - DEPARTED_RETENTION_MS) continue
       const changed = leftAt === undefined ? { ...entry, leftAt: at } : null
       // Ignore a conflict, because another node may have updated the entry first.
       await settings.change(SETTING, name, changed, version, { signal }).catch(() => undefined)
@@ -190,10 +190,13 @@ export class HttpAddresses implements MemberApis {
 
 /** Compares two origins, treating all loopback host names as equal. */
 function isSameOrigin(url: string, origin: string): boolean {
-  return url === origin || (isLoopback(origin) && isLoopback(url) && rootOf(url) === rootOf(origin))
+  return (
+    url === origin ||
+    (isLoopback(origin) && isLoopback(url) && stripLoopbackHost(url) === stripLoopbackHost(origin))
+  )
 }
 
-function rootOf(url: string): string {
+function stripLoopbackHost(url: string): string {
   return url.replace(LOOPBACK, '$1//')
 }
 

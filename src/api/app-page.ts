@@ -3,13 +3,13 @@
  */
 
 import { type Fields, Type } from '../lib/json-schema.ts'
-import { checkerOf, invalid, object } from '../model/task/options/schema.ts'
+import { createValidator, invalid, object } from '../model/task/options/schema.ts'
 import type { MountedApi, MountOptions } from './contracts/server.ts'
 import { apiTokenIn } from './environment.ts'
 import { TOKEN } from './options.ts'
 import type { DashboardHandler, DashboardOptions } from './types.ts'
 
-const checkShape = checkerOf(
+const checkShape = createValidator(
   object(
     {
       authorize: Type.Unknown(),
@@ -21,7 +21,7 @@ const checkShape = checkerOf(
 )
 
 /** `ownToken` is the token of the node's own HTTP server, if it has one. Throws INVALID for invalid options. */
-export function pageHandler<AppRequest>(
+export function createDashboardHandler<AppRequest>(
   options: DashboardOptions<AppRequest>,
   ownToken: string | undefined,
   mount: (options: MountOptions) => Promise<MountedApi>,
@@ -41,7 +41,7 @@ export function pageHandler<AppRequest>(
   let api: Promise<MountedApi> | undefined
   const handler = async (request: object, response?: object): Promise<Response | undefined> => {
     api ??= mount({ authorize: authorize as MountOptions['authorize'], token, path: path.replace(/\/$/, '') })
-    return (await api).answer(request, response)
+    return (await api).handle(request, response)
   }
   return handler as DashboardHandler<AppRequest>
 }

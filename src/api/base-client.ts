@@ -21,7 +21,7 @@ import type { MeshEvent } from '../model/wire/events.ts'
 import type { Random } from '../ports/random.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
 import { CalendarCalls } from './calendars.ts'
-import { graceOf, optionsOf } from './call-options.ts'
+import { checkedCallOptions, parseGraceMs } from './call-options.ts'
 import { CallSender } from './call-sender.ts'
 import { EngineCalls } from './calls.ts'
 import { ClientCalls } from './client-calls.ts'
@@ -29,18 +29,18 @@ import type { RetryPlan, RetryRunOptions, ScheduledBody } from './contracts/comm
 import { checkedFilter } from './contracts/event-filter.ts'
 import { EngineLink } from './engine-link.ts'
 import { EventFeed } from './events.ts'
-import { ChildDefinitions, defaultsOf } from './handlers/child-definitions.ts'
-import { defined, type HandlerOptions, handlerOptionsOf } from './handlers/define-handler.ts'
-import { handlerAt, placeOf } from './handlers/handler-at.ts'
+import { ChildDefinitions, createTaskDefaults } from './handlers/child-definitions.ts'
+import { attachHandlerOptions, type HandlerOptions, handlerOptionsOf } from './handlers/define-handler.ts'
+import { getHandlerPlacement, handlerAt } from './handlers/handler-at.ts'
 import type { AnyHandler } from './handlers/inline-executor.ts'
 import type { ContainerOptions, HandlerAtOptions } from './handlers/place-options.ts'
-import { PlacedHandlers } from './handlers/placed-handlers.ts'
+import { HandlerRegistry } from './handlers/placed-handlers.ts'
 import { Listeners } from './listeners.ts'
-import { ReadyWait } from './readiness.ts'
+import { ReadinessGate } from './readiness.ts'
 import { retryRun } from './retry-run.ts'
 import { Scheduling } from './schedule.ts'
-import { QuietMinutes } from './scheduling/quiet-minutes.ts'
-import { WhenCalls } from './scheduling/when.ts'
+import { AutoJitterPlanner } from './scheduling/quiet-minutes.ts'
+import { DependencyScheduler } from './scheduling/when.ts'
 import { SharedSettings } from './settings.ts'
 import type { HandlerWorkers } from './thread.ts'
 import type {
@@ -84,10 +84,10 @@ export interface BaseClientOptions {
    * True if the mesh bootstraps automatically, as on a shared database. `close()` then waits for calls that are queued
    * until the mesh is ready.
    */
-  readonly getsReady?: boolean | undefined
+  readonly autoBootstraps?: boolean | undefined
 }
 
-const WINDOW = 4000
+const WORKER_WINDOW = 4000
 const OUTSTANDING_MAX = 200_000
 const GRACE_MS = 10_000
 
@@ -96,15 +96,15 @@ interface ClientKind {
   readonly what: 'node' | 'client'
   readonly events: Readonly<Partial<Record<keyof NodeEvents, true>>>
   /** True for a node without a mesh. */
-  readonly isAlone: boolean
+  readonly isStandalone: boolean
 }
 
 export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' | 'alerts' | 'on' | 'off'> {
   readonly closed: Promise<void>
   readonly #link: EngineLink
   readonly #engineCalls: EngineCalls
-  readonly #readyWait: ReadyWait
-  readonly #heldCallsPassed: ((ms: number) => Promise<unknown> | undefined) | undefined
+  readonly #readyWait: ReadinessGate
+  readonly #waitForQueuedCalls: ((ms: number) => Promise<unknown> | undefined) | undefined
   readonly #worker: Worker
   protected readonly listeners = new Listeners()
   /** Mesh-wide settings, which store calendars, alerts, access keys and API addresses. */
@@ -114,12 +114,12 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   readonly feed: EventFeed
   readonly #defaults: TaskDefaults
   protected readonly childDefinitions: ChildDefinitions
-  readonly #handlers: PlacedHandlers
+  readonly #handlers: HandlerRegistry
   /**
    * Resolves once the initial handlers are loaded and their workers have started, or rejects with INVALID. Undefined if
    * all handlers were ready immediately.
    */
-  readonly placed: Promise<void> | undefined
+  readonly handlersReady: Promise<void> | undefined
   readonly #thread: Thread
   readonly #scheduling: Scheduling
   readonly #kind: ClientKind
@@ -136,9 +136,9 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       { outstandingMax: OUTSTANDING_MAX },
       event => this.#onEvent(event),
     )
-    const readyWait = new ReadyWait(waitMs => engineCalls.call({ method: 'ready', waitMs }), {
-      isOpen: kind.isAlone,
-      heldMax: OUTSTANDING_MAX,
+    const readyWait = new ReadinessGate(waitMs => engineCalls.call({ method: 'ready', waitMs }), {
+      isOpen: kind.isStandalone,
+      queuedMax: OUTSTANDING_MAX,
     })
     const order = new TaskOrder()
     const sender = new CallSender(engineCalls, readyWait, order)
@@ -153,19 +153,20 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       this.#settle = { resolve, reject }
     })
     this.closed.catch(() => undefined)
-    if (options.getsReady === true) this.#heldCallsPassed = ms => this.#readyWait.passed(clock, ms)
+    if (options.autoBootstraps === true)
+      this.#waitForQueuedCalls = ms => this.#readyWait.whenQueueEmpty(clock, ms)
     this.settings = new SharedSettings({
       engineCalls,
-      pass: (act, signal) => readyWait.pass(act, 1, signal),
+      runWhenReady: (act, signal) => readyWait.runWhenReady(act, 1, signal),
       clock,
     })
     this.calendars = new CalendarCalls({ settings: this.settings, tasks: filter => this.tasks(filter), now })
     this.feed = new EventFeed({
-      ask: (request, signal) => this.#engineCalls.call(request, signal),
+      query: (request, signal) => this.#engineCalls.call(request, signal),
       clock,
     })
     const { worker, concurrency, labels } = options
-    this.#defaults = defaultsOf(options.profile, {
+    this.#defaults = createTaskDefaults(options.profile, {
       mintId: (isSingle, place) => this.#engineCalls.mintId(isSingle, place),
       idOfKey,
       now,
@@ -175,26 +176,26 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     )
     this.#worker = new Worker(
       { link, clock, random: parts.random },
-      { worker, window: WINDOW, concurrency, labels },
+      { worker, window: WORKER_WINDOW, concurrency, labels },
       this.childDefinitions,
     )
     this.#link.start(this.#engineCalls, this.#worker)
-    const exits = parts.handlerWorkers?.saveAtExit(() => {
+    const removeExitHook = parts.handlerWorkers?.saveAtExit(() => {
       this.#link.flush()
       return this.#worker.hasLogged
     })
-    if (exits !== undefined) this.closed.then(exits, exits)
-    this.#handlers = new PlacedHandlers(
+    if (removeExitHook !== undefined) this.closed.then(removeExitHook, removeExitHook)
+    this.#handlers = new HandlerRegistry(
       { worker: this.#worker, handlerWorkers: parts.handlerWorkers, clock },
       { ...options, ...kind },
     )
     const task = (id: string, signal: AbortSignal | undefined): Promise<TaskView | null> =>
       this.task(id, { signal })
-    const when = new WhenCalls({ clock, task, order })
+    const when = new DependencyScheduler({ clock, task, order })
     this.#scheduling = new Scheduling({
-      ...{ engineCalls, readyWait, clock },
+      ...{ engineCalls, readinessGate: readyWait, clock },
       ...{ defaults: this.#defaults, handlers: this.#handlers, when, order },
-      quietMinutes: new QuietMinutes({
+      quietMinutes: new AutoJitterPlanner({
         now,
         task,
         tasks: () => this.tasks(),
@@ -203,13 +204,13 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       task: (id, call) => this.task(id, call),
       status: call => this.status(call),
     })
-    const placed = Object.entries(options.handlers)
+    const handlersReady = Object.entries(options.handlers)
       .map(([name, handler]) => this.#handlers.set(name, handler as AnyHandler))
       .filter(each => each !== undefined)
-    if (placed.length > 0) this.placed = Promise.all(placed).then(() => undefined)
-    this.placed?.catch(() => undefined)
-    this.#readyWait.look()
-    parts.died.catch((error: CarillonError) => this.#died(error))
+    if (handlersReady.length > 0) this.handlersReady = Promise.all(handlersReady).then(() => undefined)
+    this.handlersReady?.catch(() => undefined)
+    this.#readyWait.start()
+    parts.died.catch((error: CarillonError) => this.#onThreadDied(error))
   }
 
   /** Returns the names in the `limits` option that match no handler in this process. */
@@ -218,8 +219,8 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   }
 
   /** Registers a listener for recurring tasks that are scheduled without an explicit ID. */
-  protected tellOfUnnamed(tell: (task: DefinitionInput) => void): void {
-    this.#scheduling.onUnnamed = tell
+  protected onRecurringWithoutId(listener: (task: DefinitionInput) => void): void {
+    this.#scheduling.onRecurringWithoutId = listener
   }
 
   schedule(
@@ -248,25 +249,25 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     if (typeof handler !== 'function')
       throw invalid('handler', handler, 'a function. Call handle(name, handler, options)')
     const checked = handlerOptionsOf(options)
-    const hasMore = checked.payload !== undefined || checked.batch !== undefined
-    if (hasMore && placeOf(handler) !== undefined)
+    const needsWrapper = checked.payload !== undefined || checked.batch !== undefined
+    if (needsWrapper && getHandlerPlacement(handler) !== undefined)
       throw invalid(
         'handler',
         'handlerAt()',
         'a plain function when payload or batch is set. Use defineHandler() in the handler file instead',
       )
-    const act = hasMore ? defined(checked, handler as (of: unknown) => unknown) : handler
+    const act = needsWrapper ? attachHandlerOptions(checked, handler as (of: unknown) => unknown) : handler
     return this.#handlers.set(name, act as AnyHandler, checked)
   }
 
   async ready(options?: CallOptions): Promise<void> {
-    const { signal } = optionsOf(options, ['signal'])
+    const { signal } = checkedCallOptions(options, ['signal'])
     return this.#readyWait.ready(signal)
   }
 
   /** Why the mesh has not become ready yet. Undefined once it has been ready, and on a standalone node. */
   get waitsFor(): string | undefined {
-    return this.#readyWait.isOpen ? undefined : this.#readyWait.missing
+    return this.#readyWait.isOpen ? undefined : this.#readyWait.notReadyReason
   }
 
   /**
@@ -296,7 +297,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   }
 
   watch(filter?: WatchFilter): AsyncIterableIterator<MeshEvent> {
-    const { signal, ...wanted } = optionsOf(filter, ['types', 'name', 'tag', 'signal'])
+    const { signal, ...wanted } = checkedCallOptions(filter, ['types', 'name', 'tag', 'signal'])
     return this.feed.watch(checkedFilter(wanted), signal)
   }
 
@@ -316,7 +317,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   }
 
   protected announceListeners(): void {
-    this.#worker.announce(this.listeners.wantRuns)
+    this.#worker.announce(this.listeners.wantsRunEvents)
   }
 
   protected onHandlerWarning(listener: (line: string) => void): void {
@@ -326,7 +327,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   close(options?: { readonly graceMs?: number | undefined }): Promise<void> {
     let graceMs: number
     try {
-      graceMs = graceOf(options) ?? GRACE_MS
+      graceMs = parseGraceMs(options) ?? GRACE_MS
     } catch (error) {
       return Promise.reject(error)
     }
@@ -339,28 +340,28 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   }
 
   /** Closes the resources of a subclass. Called before the engine closes, and again afterwards with `isLast` set. */
-  protected closeRest(_isLast = true): Promise<void> {
+  protected closeExtensions(_isLast = true): Promise<void> {
     return Promise.resolve()
   }
 
   async #close(graceMs: number): Promise<void> {
-    const passed = this.#heldCallsPassed?.(graceMs)
+    const passed = this.#waitForQueuedCalls?.(graceMs)
     if (passed !== undefined) await passed
     const closed = new CarillonError('CLOSED', `The ${this.#kind.what} was closed.`)
     this.settings.stop()
     this.feed.stop()
     this.#readyWait.stop(closed)
-    await this.closeRest(false)
+    await this.closeExtensions(false)
     const ended = new Promise<void>(resolve => this.#thread.once('exit', () => resolve()))
     // Return prefetched runs first, so that an at-most-once run that never started is not recorded as lost.
     this.#worker.drain()
-    if (!this.#kind.isAlone) this.#worker.handOverSteps()
+    if (!this.#kind.isStandalone) this.#worker.handOverSteps()
     try {
       await this.#engineCalls.call({ method: 'close', graceMs })
     } catch (error) {
       if (!(error instanceof CarillonError) || error.code !== 'ENGINE_STOPPED') throw error
     }
-    await this.closeRest()
+    await this.closeExtensions()
     this.#engineCalls.stop(closed)
     this.#handlers.close()
     if (this.#thread.threadId !== -1) await ended
@@ -368,7 +369,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.#settle.resolve()
   }
 
-  #died(error: CarillonError): void {
+  #onThreadDied(error: CarillonError): void {
     if (this.#closing !== undefined) return
     this.settings.stop()
     this.feed.stop()
@@ -376,7 +377,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.#engineCalls.stop(error)
     this.#link.close()
     this.#settle.reject(error)
-    void this.closeRest()
+    void this.closeExtensions()
   }
 
   #onEvent(event: EngineEvent): void {
@@ -384,7 +385,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
       this.#settle.reject(
         new CarillonError('ENGINE_STOPPED', `The scheduler engine stopped: ${event.error.message}`),
       )
-      void this.closeRest()
+      void this.closeExtensions()
     }
     this.listeners.emit(event)
     if (event.type === 'drained' && this.#kind.what === 'node')

@@ -10,7 +10,7 @@ import type { CalendarOptions } from '../model/task/schedule/calendars/options.t
 import type { ReadCalendar } from '../model/task/schedule/calendars/read.ts'
 import type { CalendarResult } from '../model/task/schedule/calendars/report.ts'
 import { calendarsOf } from '../model/task/schedule/schedule.ts'
-import { TASK_ENDS } from '../model/task/states.ts'
+import { FINAL_TASK_STATES } from '../model/task/states.ts'
 import type { TaskView } from '../model/task/views.ts'
 import type { Calendars, CallOptions, TasksFilter } from './contracts/common-calls.ts'
 import type { SharedSettings } from './settings.ts'
@@ -22,7 +22,7 @@ interface CalendarCallsParts {
 }
 
 /** Maximum number of task IDs listed in the error for removing a calendar that is in use. */
-const NAMED_MAX = 5
+const LISTED_TASKS_MAX = 5
 
 export class CalendarCalls implements Calendars {
   readonly #parts: CalendarCallsParts
@@ -67,11 +67,11 @@ export class CalendarCalls implements Calendars {
     if (!(await settings.read('calendars', options)).has(name)) return false
     const users: string[] = []
     for await (const { id, schedule, state } of tasks({ signal: options?.signal })) {
-      if (TASK_ENDS.includes(state) || !calendarsOf(schedule).includes(name)) continue
-      if (users.push(id) > NAMED_MAX) break
+      if (FINAL_TASK_STATES.includes(state) || !calendarsOf(schedule).includes(name)) continue
+      if (users.push(id) > LISTED_TASKS_MAX) break
     }
     if (users.length > 0) {
-      const named = `${users.slice(0, NAMED_MAX).sort().join(', ')}${users.length > NAMED_MAX ? ' and more' : ''}`
+      const named = `${users.slice(0, LISTED_TASKS_MAX).sort().join(', ')}${users.length > LISTED_TASKS_MAX ? ' and more' : ''}`
       throw new CarillonError(
         'CONFLICT',
         `Cannot remove calendar "${name}", because it is in use by ${named}. Reschedule those tasks without the calendar, or cancel them.`,

@@ -3,7 +3,7 @@
  * option, handler option or signal. Ignoring the option would hide the mistake, so it is rejected.
  */
 
-import { invalid, unknownNames } from '../model/task/options/invalid-input.ts'
+import { invalid, unknownOptionsError } from '../model/task/options/invalid-input.ts'
 import { TASK_SCHEMA } from '../model/task/options/options.ts'
 
 const NONE = Object.freeze({})
@@ -12,7 +12,7 @@ const NONE = Object.freeze({})
  * Returns the options, or an empty object for undefined. Throws INVALID for an unknown option or an invalid signal.
  * `advice` suggests a replacement for an option name from another library.
  */
-export function optionsOf<T extends object>(
+export function checkedCallOptions<T extends object>(
   options: T | undefined,
   known: readonly (keyof T & string)[],
   advice: (name: string) => string | undefined = adviceForCall,
@@ -24,8 +24,8 @@ export function optionsOf<T extends object>(
     if ((known as readonly string[]).includes(name)) continue
     if (isSignal(options)) throw invalid('options', options, 'an options object. Write { signal }')
     const wrong = Object.keys(options).filter(each => !(known as readonly string[]).includes(each))
-    throw unknownNames(
-      (wrong.length === 0 ? [name] : wrong).map(each => ({ name: each, field: each, ours: advice(each) })),
+    throw unknownOptionsError(
+      (wrong.length === 0 ? [name] : wrong).map(each => ({ name: each, field: each, hint: advice(each) })),
       known,
     )
   }
@@ -53,12 +53,14 @@ function isSignal(value: unknown): value is AbortSignal {
   return typeof aborted === 'boolean' && typeof addEventListener === 'function'
 }
 
-const TIMES = ['timeout', 'timeoutms', 'wait', 'waitms', 'maxwait', 'deadline']
+const TIMEOUT_OPTION_NAMES = ['timeout', 'timeoutms', 'wait', 'waitms', 'maxwait', 'deadline']
 
 function adviceForCall(name: string): string | undefined {
-  if (TIMES.includes(name.toLowerCase()))
+  if (TIMEOUT_OPTION_NAMES.includes(name.toLowerCase()))
     return 'to set a timeout for the call, write signal: AbortSignal.timeout(5000)'
-  return isOfTask(name) ? 'it is a task option, so pass it in the first argument of schedule()' : undefined
+  return isTaskOption(name)
+    ? 'it is a task option, so pass it in the first argument of schedule()'
+    : undefined
 }
 
 const GRACE_MS_MAX = 86_400_000
@@ -67,9 +69,11 @@ const GRACE_MS_MAX = 86_400_000
  * Returns the `graceMs` option of `close()`, or throws INVALID. When `close` is used as an event listener, its argument
  * is an event or a string like 'SIGTERM'. Such arguments are ignored.
  */
-export function graceOf(options: { readonly graceMs?: number | undefined } | undefined): number | undefined {
-  if (typeof options !== 'object' || options === null || !isWritten(options)) return undefined
-  const { graceMs } = optionsOf(options, ['graceMs'], name =>
+export function parseGraceMs(
+  options: { readonly graceMs?: number | undefined } | undefined,
+): number | undefined {
+  if (typeof options !== 'object' || options === null || !looksLikeOptions(options)) return undefined
+  const { graceMs } = checkedCallOptions(options, ['graceMs'], name =>
     /time|grace|wait|ms$/i.test(name) ? 'write graceMs, in milliseconds' : undefined,
   )
   if (graceMs === undefined || (graceMs >= 0 && graceMs <= GRACE_MS_MAX)) return graceMs
@@ -77,13 +81,13 @@ export function graceOf(options: { readonly graceMs?: number | undefined } | und
 }
 
 /** Returns true for a plain object without methods. */
-function isWritten(value: object): boolean {
+function looksLikeOptions(value: object): boolean {
   const prototype = Object.getPrototypeOf(value) as object | null
   const isPlain = prototype === null || Object.getPrototypeOf(prototype) === null
   return isPlain && Object.values(value).every(each => typeof each !== 'function')
 }
 
 /** Returns true if `name` belongs in the task definition passed to `schedule()`. */
-export function isOfTask(name: string): boolean {
+export function isTaskOption(name: string): boolean {
   return Object.hasOwn(TASK_SCHEMA.properties, name) || name === 'data'
 }

@@ -6,58 +6,58 @@ import { wireMethod } from '../model/task/compatibility-codec.ts'
 import { checkId } from '../model/task/options/validate.ts'
 import {
   CALLS,
-  type CallAnswers,
   type CallFields,
   type CallRequest,
+  type CallResponses,
   type MethodOf,
 } from '../model/wire/calls.ts'
-import { optionsOf } from './call-options.ts'
+import { checkedCallOptions } from './call-options.ts'
 import type { EngineCalls } from './calls.ts'
-import { MADE_KEY } from './contracts/constants.ts'
-import type { ReadyWait } from './readiness.ts'
-import { changeOf, requestOf } from './request-ids.ts'
+import { AUTO_KEY_PREFIX } from './contracts/constants.ts'
+import type { ReadinessGate } from './readiness.ts'
+import { checkedChangeOptions, hashRequestId } from './request-ids.ts'
 import type { CallOptions, ChangeOptions } from './types.ts'
 
-const CALL = ['signal'] as const
+const CALL_OPTIONS = ['signal'] as const
 
 export class CallSender {
   readonly #engineCalls: EngineCalls
-  readonly #readyWait: ReadyWait
+  readonly #readyWait: ReadinessGate
   /** Makes a change wait for an earlier `schedule()` of the same task that is still querying the mesh. */
   readonly #order: TaskOrder
 
-  constructor(engineCalls: EngineCalls, readyWait: ReadyWait, order: TaskOrder) {
+  constructor(engineCalls: EngineCalls, readyWait: ReadinessGate, order: TaskOrder) {
     this.#engineCalls = engineCalls
     this.#readyWait = readyWait
     this.#order = order
   }
 
   /** Sends a call that changes no task. Calls that read tasks wait until the mesh is ready. Throws INVALID. */
-  ask<M extends MethodOf<'question' | 'listing' | 'node'>>(
+  query<M extends MethodOf<'question' | 'listing' | 'node'>>(
     method: M,
     fields: CallFields<M>,
     options: CallOptions | undefined,
-  ): Promise<CallAnswers[M]> {
-    const { signal } = optionsOf(options, CALL)
+  ): Promise<CallResponses[M]> {
+    const { signal } = checkedCallOptions(options, CALL_OPTIONS)
     const { kind } = CALLS[method]
     if (kind === 'question') checkId((fields as { id?: unknown }).id)
-    const ask = (): Promise<CallAnswers[M]> =>
+    const query = (): Promise<CallResponses[M]> =>
       this.#engineCalls.call<M>({ method, ...fields } as CallRequest<M>, signal)
-    return kind === 'node' ? ask() : this.#readyWait.pass(ask, 1, signal)
+    return kind === 'node' ? query() : this.#readyWait.runWhenReady(query, 1, signal)
   }
 
   /** Sends a call that any mesh member can answer, even before the mesh is ready. */
-  async askMember<M extends MethodOf<'node'>>(
+  async queryMember<M extends MethodOf<'node'>>(
     method: M,
     fields: CallFields<M>,
     options: CallOptions | undefined,
-  ): Promise<CallAnswers[M]> {
+  ): Promise<CallResponses[M]> {
     try {
-      return await this.ask(method, fields, options)
+      return await this.query(method, fields, options)
     } catch (error) {
       if (!isCarillonError(error, 'NOT_OWNER')) throw error
       await this.#readyWait.ready(options?.signal)
-      return this.ask(method, fields, options)
+      return this.query(method, fields, options)
     }
   }
 
@@ -66,15 +66,15 @@ export class CallSender {
     method: M,
     { id, ...fields }: CallFields<M> & { readonly id: string },
     options: ChangeOptions | undefined,
-  ): Promise<CallAnswers[M]> {
-    const { signal, requestId } = changeOf(options)
+  ): Promise<CallResponses[M]> {
+    const { signal, requestId } = checkedChangeOptions(options)
     checkId(id)
     const request =
-      requestId === undefined ? undefined : requestOf(requestId, wireMethod(method, fields), [id])
-    const isMade = requestId === undefined || requestId.startsWith(MADE_KEY)
-    const change = (): Promise<CallAnswers[M]> =>
-      this.#engineCalls.change(method, id, signal, fields, request, isMade)
-    return Promise.resolve(this.#order.after([{ id }], () => this.#readyWait.pass(change, 1, signal)))
+      requestId === undefined ? undefined : hashRequestId(requestId, wireMethod(method, fields), [id])
+    const isAutoKey = requestId === undefined || requestId.startsWith(AUTO_KEY_PREFIX)
+    const change = (): Promise<CallResponses[M]> =>
+      this.#engineCalls.change(method, id, signal, fields, request, isAutoKey)
+    return Promise.resolve(this.#order.after([{ id }], () => this.#readyWait.runWhenReady(change, 1, signal)))
   }
 }
 

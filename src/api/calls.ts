@@ -6,35 +6,35 @@
  * arrived, so that the engine can discard those IDs.
  */
 
-import { CarillonError, located } from '../errors.ts'
+import { CarillonError, withCallerStack } from '../errors.ts'
 import { type ByteReader, ByteWriter, hexOf } from '../lib/bytes.ts'
 import { rangeOf } from '../lib/hash.ts'
 import { IdGenerator } from '../lib/id-generator.ts'
 import { encodeCall } from '../model/task/compatibility-codec.ts'
 import { CALLER_BYTES, type DefinitionInput, writeDefinition } from '../model/task/definition.ts'
-import { isAt, parseRunId } from '../model/task/ids.ts'
+import { isInHashSlot, parseRunId } from '../model/task/ids.ts'
 import {
   CALLS,
-  type CallAnswers,
   type CallFields,
   type CallRequest,
+  type CallResponses,
   type ChangeRequest,
   type EngineEvent,
   type Method,
   type MethodOf,
 } from '../model/wire/calls.ts'
 import {
+  fromWireError,
   JSON_BYTES_MAX,
   MESSAGE,
   type OwnedRanges,
   readOwnedRanges,
   readScheduled,
-  rebuiltError,
   type ScheduleStatus,
 } from '../model/wire/frame.ts'
 import type { Random } from '../ports/random.ts'
 import type { EngineLink, LinkUser } from './engine-link.ts'
-import { Repeats } from './request-ids.ts'
+import { RetryDeduplicator } from './request-ids.ts'
 
 interface CallerOptions {
   /** Maximum number of unacknowledged tasks. Beyond this limit, `schedule()` rejects with TOO_MANY. */
@@ -42,30 +42,30 @@ interface CallerOptions {
 }
 
 /** The outcome of scheduling one task. */
-export type ScheduleAnswer = Exclude<ScheduleStatus, 'error'> | CarillonError
+export type ScheduleOutcome = Exclude<ScheduleStatus, 'error'> | CarillonError
 
 /** The outcome of scheduling a list of tasks. */
-export interface ScheduleAnswers {
+export interface ScheduleOutcomes {
   /** One outcome per task, or undefined if every task was created. */
-  readonly answers: readonly ScheduleAnswer[] | undefined
+  readonly answers: readonly ScheduleOutcome[] | undefined
   /** Every task has been synced to at least this many replicas. */
   readonly copies: number
 }
 
 interface ScheduleWaiter {
   readonly count: number
-  readonly resolve: (answers: ScheduleAnswers) => void
+  readonly resolve: (answers: ScheduleOutcomes) => void
   readonly reject: (error: unknown) => void
 }
 
 interface Batch {
   firstN: number
   /** True if the batch uses a `requestId` from the user instead of this caller's request numbers. */
-  isNamed: boolean
+  hasUserRequestId: boolean
   count: number
   readonly waiting: ScheduleWaiter[]
   /** The tasks with a user-supplied ID. They are tracked because the user may repeat the call. */
-  named: Array<{ readonly index: number; readonly id: string; readonly n: number }> | undefined
+  tasksWithUserId: Array<{ readonly index: number; readonly id: string; readonly n: number }> | undefined
 }
 
 interface PendingCall {
@@ -81,7 +81,7 @@ const BATCH_BYTES = 512 * 1024
  * A batch of this size is sent before the event-loop turn ends, so the engine can work in parallel. A lower value
  * causes more wake-ups and disk syncs.
  */
-const AT_ONCE_ITEMS = 500
+const EARLY_FLUSH_ITEMS = 500
 
 export class EngineCalls implements LinkUser {
   readonly #link: EngineLink
@@ -91,8 +91,8 @@ export class EngineCalls implements LinkUser {
   readonly #caller: Uint8Array
   readonly #callerHex: string
   readonly #ids: IdGenerator
-  #n = 0
-  #call = 0
+  #nextRequestNumber = 0
+  #lastCallId = 0
   /** The encoded task definitions of the current batch. */
   readonly #items = new ByteWriter(16 * 1024)
   #batch: Batch = newBatch(0)
@@ -101,10 +101,10 @@ export class EngineCalls implements LinkUser {
   readonly #batches = new Map<number, Batch>()
   readonly #calls = new Map<number, PendingCall>()
   /** Request numbers of in-flight writes other than `schedule()`. */
-  readonly #changes = new Set<number>()
-  readonly #repeats = new Repeats()
+  readonly #pendingWrites = new Set<number>()
+  readonly #repeats = new RetryDeduplicator()
   #outstanding = 0
-  #stopped: CarillonError | undefined
+  #stopError: CarillonError | undefined
 
   constructor(
     ports: { link: EngineLink; random: Random; now: () => number },
@@ -126,8 +126,8 @@ export class EngineCalls implements LinkUser {
    * model/task/ids.ts).
    */
   mintId(isSingle = false, place?: number): string {
-    if (place !== undefined) return this.#ids.nextAt(place, id => isAt(place, id))
-    return isSingle ? this.#ids.nextNear() : this.#ids.next()
+    if (place !== undefined) return this.#ids.nextAt(place, id => isInHashSlot(place, id))
+    return isSingle ? this.#ids.nextLocal() : this.#ids.next()
   }
 
   /** Notifies the ID generator that the next `length` IDs belong to one list of tasks. */
@@ -136,22 +136,22 @@ export class EngineCalls implements LinkUser {
   }
 
   /** Schedules the tasks in order. Resolves with their outcomes once the engine acknowledges them. */
-  schedule(inputs: readonly DefinitionInput[], signal?: AbortSignal): Promise<ScheduleAnswers> {
-    const refusal = this.#refusal(inputs.length, signal)
-    if (refusal !== undefined) return Promise.reject(refusal)
+  schedule(inputs: readonly DefinitionInput[], signal?: AbortSignal): Promise<ScheduleOutcomes> {
+    const rejection = this.#rejectionFor(inputs.length, signal)
+    if (rejection !== undefined) return Promise.reject(rejection)
     this.#outstanding += inputs.length
-    const promise = inputs.length === 1 ? this.#part(inputs) : this.#parts(inputs)
-    if (this.#batch.count >= AT_ONCE_ITEMS) this.#link.flush()
+    const promise = inputs.length === 1 ? this.#enqueueChunk(inputs) : this.#enqueueInChunks(inputs)
+    if (this.#batch.count >= EARLY_FLUSH_ITEMS) this.#link.flush()
     else this.#link.flushSoon()
     if (signal === undefined) return promise
     return abortable(promise, signal, () => {
-      for (const { id, isGenerated } of inputs) if (!isGenerated) this.#repeats.givenUp(id)
+      for (const { id, isGenerated } of inputs) if (!isGenerated) this.#repeats.recordAborted(id)
     })
   }
 
   /** Splits a large list into several messages, so that the first are sent while the rest are being encoded. */
-  #parts(inputs: readonly DefinitionInput[]): Promise<ScheduleAnswers> {
-    const parts: Array<{ count: number; answers: Promise<ScheduleAnswers> }> = []
+  #enqueueInChunks(inputs: readonly DefinitionInput[]): Promise<ScheduleOutcomes> {
+    const parts: Array<{ count: number; answers: Promise<ScheduleOutcomes> }> = []
     let from = 0
     let length = 0
     for (let to = 1; to <= inputs.length; to++) {
@@ -159,39 +159,39 @@ export class EngineCalls implements LinkUser {
       if (to < inputs.length && to - from < BATCH_ITEMS && length < BATCH_BYTES) continue
       if (parts.length > 0) this.#link.flush()
       const part = from === 0 && to === inputs.length ? inputs : inputs.slice(from, to)
-      parts.push({ count: part.length, answers: this.#part(part) })
+      parts.push({ count: part.length, answers: this.#enqueueChunk(part) })
       from = to
       length = 0
     }
     const [only] = parts
-    return parts.length === 1 && only !== undefined ? only.answers : joined(parts)
+    return parts.length === 1 && only !== undefined ? only.answers : mergeOutcomes(parts)
   }
 
-  #part(inputs: readonly DefinitionInput[]): Promise<ScheduleAnswers> {
+  #enqueueChunk(inputs: readonly DefinitionInput[]): Promise<ScheduleOutcomes> {
     for (const input of inputs) this.#append(input)
     const { waiting, count } = this.#batch
-    const answers = new Promise<ScheduleAnswers>((resolve, reject) =>
+    const answers = new Promise<ScheduleOutcomes>((resolve, reject) =>
       waiting.push({ count: inputs.length, resolve, reject }),
     )
-    if (count >= BATCH_ITEMS || this.#items.position >= BATCH_BYTES) this.#seal()
+    if (count >= BATCH_ITEMS || this.#items.position >= BATCH_BYTES) this.#sealBatch()
     return answers
   }
 
   /** Schedules the tasks under an explicit request ID, so that a repeat from any caller on any node is deduplicated. */
-  scheduleAs(
+  scheduleWithRequestId(
     request: Uint8Array,
     inputs: readonly DefinitionInput[],
     signal?: AbortSignal,
-  ): Promise<ScheduleAnswers> {
-    const refusal = this.#refusal(inputs.length, signal)
-    if (refusal !== undefined) return Promise.reject(refusal)
+  ): Promise<ScheduleOutcomes> {
+    const rejection = this.#rejectionFor(inputs.length, signal)
+    if (rejection !== undefined) return Promise.reject(rejection)
     this.#outstanding += inputs.length
-    this.#seal()
-    const parts: Array<{ count: number; answers: Promise<ScheduleAnswers> }> = []
+    this.#sealBatch()
+    const parts: Array<{ count: number; answers: Promise<ScheduleOutcomes> }> = []
     for (let n = 0; n < inputs.length; ) {
       const from = n
-      this.#batch = newBatch(this.#n)
-      this.#batch.isNamed = true
+      this.#batch = newBatch(this.#nextRequestNumber)
+      this.#batch.hasUserRequestId = true
       while (n < inputs.length && n - from < BATCH_ITEMS && this.#items.position < BATCH_BYTES) {
         this.#write(inputs[n] as DefinitionInput, request, n)
         n++
@@ -203,27 +203,28 @@ export class EngineCalls implements LinkUser {
         count,
         answers: new Promise((resolve, reject) => waiting.push({ count, resolve, reject })),
       })
-      this.#seal()
+      this.#sealBatch()
     }
     this.#link.flushSoon()
-    const answers = parts.length === 1 ? (parts[0]?.answers as Promise<ScheduleAnswers>) : joined(parts)
+    const answers =
+      parts.length === 1 ? (parts[0]?.answers as Promise<ScheduleOutcomes>) : mergeOutcomes(parts)
     return signal === undefined ? answers : abortable(answers, signal, () => undefined)
   }
 
-  async call<M extends Method>(request: CallRequest<M>, signal?: AbortSignal): Promise<CallAnswers[M]> {
+  async call<M extends Method>(request: CallRequest<M>, signal?: AbortSignal): Promise<CallResponses[M]> {
     try {
-      return await this.#ask(request, signal)
+      return await this.#send(request, signal)
     } catch (error) {
       // Attach the caller's stack trace, except to the shutdown error, which is shared by all calls.
-      throw error === this.#stopped ? error : located(error)
+      throw error === this.#stopError ? error : withCallerStack(error)
     }
   }
 
-  #ask<M extends Method>(request: CallRequest<M>, signal?: AbortSignal): Promise<CallAnswers[M]> {
-    const refusal = this.#refusal(0, signal)
-    if (refusal !== undefined) return Promise.reject(refusal)
-    const call = ++this.#call
-    return new Promise<CallAnswers[M]>((resolve, reject) => {
+  #send<M extends Method>(request: CallRequest<M>, signal?: AbortSignal): Promise<CallResponses[M]> {
+    const rejection = this.#rejectionFor(0, signal)
+    if (rejection !== undefined) return Promise.reject(rejection)
+    const call = ++this.#lastCallId
+    return new Promise<CallResponses[M]>((resolve, reject) => {
       const abort = (): void => {
         this.#calls.delete(call)
         if (CALLS[request.method].waits !== undefined)
@@ -233,7 +234,7 @@ export class EngineCalls implements LinkUser {
       signal?.addEventListener('abort', abort, { once: true })
       const release = (): void => signal?.removeEventListener('abort', abort)
       this.#calls.set(call, { resolve: resolve as (answer: never) => void, reject, release })
-      this.#seal()
+      this.#sealBatch()
       this.#messages.u8(MESSAGE.call)
       this.#messages.varuint(call)
       this.#messages.utf8(encodeCall(request))
@@ -250,49 +251,53 @@ export class EngineCalls implements LinkUser {
     id: string,
     signal?: AbortSignal,
     fields?: Omit<CallFields<M>, 'id'>,
-    named?: Uint8Array,
-    isMade = named === undefined,
-  ): Promise<CallAnswers[M]> {
+    explicitId?: Uint8Array,
+    isAutoKey = explicitId === undefined,
+  ): Promise<CallResponses[M]> {
     // End the current batch first, because request numbers within a batch must be consecutive.
-    this.#seal()
+    this.#sealBatch()
     if (method === 'cancel') this.#repeats.forget(parseRunId(id)?.taskId ?? id)
     const now = this.#now()
-    const what = isMade && CALLS[method].adds === true ? JSON.stringify([method, id, fields]) : undefined
-    const known = what === undefined ? undefined : this.#repeats.change(what, now)
+    const fingerprint =
+      isAutoKey && CALLS[method].adds === true ? JSON.stringify([method, id, fields]) : undefined
+    const known = fingerprint === undefined ? undefined : this.#repeats.findUnresolvedWrite(fingerprint, now)
     const stamp: ChangeRequest = known ?? {
-      ...(named === undefined ? { caller: this.#callerHex, n: this.#n++ } : { caller: hexOf(named), n: 0 }),
+      ...(explicitId === undefined
+        ? { caller: this.#callerHex, n: this.#nextRequestNumber++ }
+        : { caller: hexOf(explicitId), n: 0 }),
       madeAt: now,
     }
     const isOwn = stamp.caller === this.#callerHex
-    if (isOwn) this.#changes.add(stamp.n)
+    if (isOwn) this.#pendingWrites.add(stamp.n)
     const request = { ...stamp, method, id, ...fields } as unknown as CallRequest<M>
     try {
       const answer = await this.call<M>(request, signal)
-      if (what !== undefined) this.#repeats.changed(what, stamp)
+      if (fingerprint !== undefined) this.#repeats.recordWriteOutcome(fingerprint, stamp)
       return answer
     } catch (error) {
-      if (what !== undefined) this.#repeats.changed(what, stamp, error)
+      if (fingerprint !== undefined) this.#repeats.recordWriteOutcome(fingerprint, stamp, error)
       throw error
     } finally {
-      if (isOwn) this.#changes.delete(stamp.n)
+      if (isOwn) this.#pendingWrites.delete(stamp.n)
     }
   }
 
   flush(out: ByteWriter): void {
     this.#ids.endTurn()
-    this.#seal()
+    this.#sealBatch()
     if (this.#messages.position === 0) return
     out.bytes(this.#messages.view())
     this.#messages.reset()
   }
 
   message(type: number, reader: ByteReader): boolean {
-    if (type === MESSAGE.scheduled) this.#scheduled(reader)
-    else if (type === MESSAGE.answer) this.#answer(reader)
-    else if (type === MESSAGE.near) this.#near(readOwnedRanges(reader))
+    if (type === MESSAGE.scheduled) this.#onScheduled(reader)
+    else if (type === MESSAGE.answer) this.#onResponse(reader)
+    else if (type === MESSAGE.near) this.#setOwnedRanges(readOwnedRanges(reader))
     else if (type === MESSAGE.event) {
       const event = JSON.parse(reader.utf8(JSON_BYTES_MAX)) as EngineEvent
-      if (event.type === 'stopped' && event.error !== null) this.stop(stoppedError(rebuiltError(event.error)))
+      if (event.type === 'stopped' && event.error !== null)
+        this.stop(stoppedError(fromWireError(event.error)))
       this.#onEvent(event)
     } else return false
     return true
@@ -306,9 +311,9 @@ export class EngineCalls implements LinkUser {
 
   /** Rejects all pending and future calls with this error. */
   stop(error: CarillonError): void {
-    if (this.#stopped !== undefined) return
-    this.#stopped = error
-    this.#seal()
+    if (this.#stopError !== undefined) return
+    this.#stopError = error
+    this.#sealBatch()
     const waiting = [...this.#batches.values()].flatMap(batch => batch.waiting)
     for (const each of waiting) each.reject(error)
     for (const each of this.#calls.values()) {
@@ -317,21 +322,21 @@ export class EngineCalls implements LinkUser {
     }
     this.#batches.clear()
     this.#calls.clear()
-    this.#changes.clear()
+    this.#pendingWrites.clear()
     this.#messages.reset()
   }
 
-  #near({ of, ranges }: OwnedRanges): void {
+  #setOwnedRanges({ of, ranges }: OwnedRanges): void {
     const near = new Set(ranges)
-    this.#ids.setNear(near.size === 0 ? undefined : id => near.has(rangeOf(id, of)))
+    this.#ids.setLocalPredicate(near.size === 0 ? undefined : id => near.has(rangeOf(id, of)))
   }
 
   #append(input: DefinitionInput): void {
     const batch = this.#batch
-    if (batch.count === 0) batch.firstN = this.#n
+    if (batch.count === 0) batch.firstN = this.#nextRequestNumber
     const index = batch.count++
-    if (input.isGenerated) this.#write(input, this.#caller, this.#n++)
-    else this.#appendNamed(input, index)
+    if (input.isGenerated) this.#write(input, this.#caller, this.#nextRequestNumber++)
+    else this.#appendWithUserId(input, index)
   }
 
   #write(input: DefinitionInput, caller: Uint8Array, n: number): void {
@@ -341,52 +346,55 @@ export class EngineCalls implements LinkUser {
     this.#items.patchU32(at, this.#items.position - at - 4)
   }
 
-  #appendNamed(input: DefinitionInput, index: number): void {
-    const outgoing = this.#repeats.of(input)
-    const n = outgoing.n ?? this.#n++
+  #appendWithUserId(input: DefinitionInput, index: number): void {
+    const outgoing = this.#repeats.prepare(input)
+    const n = outgoing.n ?? this.#nextRequestNumber++
     this.#write(outgoing.input, this.#caller, n)
-    this.#repeats.sent(outgoing, n)
-    this.#batch.named ??= []
-    this.#batch.named.push({ index, id: input.id, n })
+    this.#repeats.recordSent(outgoing, n)
+    this.#batch.tasksWithUserId ??= []
+    this.#batch.tasksWithUserId.push({ index, id: input.id, n })
   }
 
   /** Turns the current batch into a message. */
-  #seal(): void {
+  #sealBatch(): void {
     const batch = this.#batch
     if (batch.count === 0) return
-    const call = ++this.#call
+    const call = ++this.#lastCallId
     this.#batches.set(call, batch)
     const out = this.#messages
     out.u8(MESSAGE.schedule)
     out.varuint(call)
-    out.varuint(batch.isNamed ? 0 : this.#acknowledgedBelow())
+    out.varuint(batch.hasUserRequestId ? 0 : this.#acknowledgedBelow())
     out.varuint(batch.count)
     out.bytes(this.#items.view())
     this.#items.reset()
-    this.#batch = newBatch(this.#n)
+    this.#batch = newBatch(this.#nextRequestNumber)
   }
 
   #acknowledgedBelow(): number {
-    let least = Math.min(this.#n, this.#repeats.acknowledgedBelow(this.#callerHex, this.#now()))
+    let least = Math.min(
+      this.#nextRequestNumber,
+      this.#repeats.acknowledgedBelow(this.#callerHex, this.#now()),
+    )
     for (const batch of this.#batches.values()) {
       least = Math.min(least, batch.firstN)
       break // Batches are stored in send order, so the first is the oldest.
     }
-    for (const n of this.#changes) {
+    for (const n of this.#pendingWrites) {
       least = Math.min(least, n)
       break
     }
     return least
   }
 
-  #scheduled(reader: ByteReader): void {
+  #onScheduled(reader: ByteReader): void {
     const call = reader.varuint()
     const { count, copies, results } = readScheduled(reader)
     const batch = this.#batches.get(call)
     if (batch === undefined) return
     this.#batches.delete(call)
     this.#outstanding -= count
-    const answers = this.#repeated(batch, results)
+    const answers = this.#markRepeatedTasks(batch, results)
     const all = { answers, copies }
     let at = 0
     for (const waiting of batch.waiting) {
@@ -400,18 +408,21 @@ export class EngineCalls implements LinkUser {
   }
 
   /** Returns the outcomes, replacing `created` with `exists` where an earlier identical call created the task. */
-  #repeated({ named = [], count }: Batch, results: ScheduleAnswers['answers']): ScheduleAnswers['answers'] {
-    let answers: ScheduleAnswer[] | undefined
+  #markRepeatedTasks(
+    { tasksWithUserId: named = [], count }: Batch,
+    results: ScheduleOutcomes['answers'],
+  ): ScheduleOutcomes['answers'] {
+    let answers: ScheduleOutcome[] | undefined
     for (const { index, id, n } of named) {
       const result = results?.[index]
-      if (!this.#repeats.answered(id, n, result) || (result ?? 'created') !== 'created') continue
-      answers ??= results === undefined ? new Array<ScheduleAnswer>(count).fill('created') : [...results]
+      if (!this.#repeats.recordResponse(id, n, result) || (result ?? 'created') !== 'created') continue
+      answers ??= results === undefined ? new Array<ScheduleOutcome>(count).fill('created') : [...results]
       answers[index] = 'exists'
     }
     return answers ?? results
   }
 
-  #answer(reader: ByteReader): void {
+  #onResponse(reader: ByteReader): void {
     const call = reader.varuint()
     const ok = reader.u8() === 1
     const text = reader.utf8(JSON_BYTES_MAX)
@@ -420,12 +431,12 @@ export class EngineCalls implements LinkUser {
     this.#calls.delete(call)
     pending.release()
     if (ok) pending.resolve(JSON.parse(text) as never)
-    else pending.reject(rebuiltError(JSON.parse(text)))
+    else pending.reject(fromWireError(JSON.parse(text)))
   }
 
-  #refusal(count: number, signal: AbortSignal | undefined): CarillonError | undefined {
-    if (this.#stopped !== undefined) {
-      const { code, message, cause } = this.#stopped
+  #rejectionFor(count: number, signal: AbortSignal | undefined): CarillonError | undefined {
+    if (this.#stopError !== undefined) {
+      const { code, message, cause } = this.#stopError
       // Create a new error, so that it has this call's stack trace.
       return new CarillonError(code, message, { cause })
     }
@@ -441,17 +452,17 @@ export class EngineCalls implements LinkUser {
 }
 
 function newBatch(firstN: number): Batch {
-  return { firstN, isNamed: false, count: 0, waiting: [], named: undefined }
+  return { firstN, hasUserRequestId: false, count: 0, waiting: [], tasksWithUserId: undefined }
 }
 
-async function joined(
-  parts: ReadonlyArray<{ count: number; answers: Promise<ScheduleAnswers> }>,
-): Promise<ScheduleAnswers> {
+async function mergeOutcomes(
+  parts: ReadonlyArray<{ count: number; answers: Promise<ScheduleOutcomes> }>,
+): Promise<ScheduleOutcomes> {
   const all = await Promise.all(parts.map(part => part.answers))
   const copies = Math.min(...all.map(part => part.copies))
   if (all.every(({ answers }) => answers === undefined)) return { answers: undefined, copies }
   const answers = parts.flatMap(
-    ({ count }, i) => all[i]?.answers ?? new Array<ScheduleAnswer>(count).fill('created'),
+    ({ count }, i) => all[i]?.answers ?? new Array<ScheduleOutcome>(count).fill('created'),
   )
   return { answers, copies }
 }

@@ -4,12 +4,12 @@ import { CarillonError } from '../errors.ts'
 import { idsOfKey } from '../model/task/derived-ids.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
 import { PAYLOAD_BYTES_MAX } from '../model/task/json-value.ts'
-import { checkStepName, messageText } from '../model/task/options/invalid-input.ts'
+import { checkStepName, serializeMessage } from '../model/task/options/invalid-input.ts'
 import type { Instant } from '../model/task/options/options.ts'
 import {
   type HistorySource,
   PagedHistory,
-  pages,
+  paginate,
   type RunHistory,
   type RunsFilter,
 } from '../model/task/options/run-filter.ts'
@@ -35,18 +35,18 @@ import type {
   TaskView,
 } from '../model/task/views.ts'
 import type { BackupCut, BackupPage, BackupRead, Inbox } from '../model/wire/backup.ts'
-import type { CallAnswers, CallFields, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
+import type { CallFields, CallResponses, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
-import { checkSignal, optionsOf } from './call-options.ts'
+import { checkedCallOptions, checkSignal } from './call-options.ts'
 import { type CallSender, rethrowBackupError } from './call-sender.ts'
 import type { BackfillOptions, FreezeOptions, SkipOptions } from './contracts/common-calls.ts'
-import { checkedFreeze, untilStill } from './contracts/freeze.ts'
+import { checkedFreeze, waitUntilFrozen } from './contracts/freeze.ts'
 import type { CallOptions, ChangeOptions, RecoverOptions, TasksFilter, TokenOptions } from './types.ts'
 import type { WorkerClock } from './workers/worker.ts'
 
 type RunsOptions = CallOptions & { readonly limit?: number | undefined }
 
-const PAGE = 500
+const PAGE_SIZE = 500
 const TOKEN_TTL_MS_MAX = 7 * 86_400_000
 const BACKFILL_OPTIONS = ['since', 'until', 'concurrency', 'key', 'dryRun'] as const
 
@@ -61,7 +61,7 @@ export class ClientCalls {
 
   /** Returns the reason why the mesh is not ready, or null if it is ready. */
   async missing(options?: CallOptions): Promise<string | null> {
-    return (await this.#sender.ask('ready', { waitMs: 0 }, options)).missing
+    return (await this.#sender.query('ready', { waitMs: 0 }, options)).missing
   }
 
   /** Returns one page of matching tasks. `ranges` restricts the search to ranges that the queried node owns. */
@@ -69,18 +69,18 @@ export class ClientCalls {
     filter: TaskFilter,
     { after, limit, ranges }: Omit<CallFields<'tasks'>, 'filter'>,
     { signal }: CallOptions = {},
-  ): Promise<CallAnswers['tasks']> {
+  ): Promise<CallResponses['tasks']> {
     checkFilterShape(filter)
     const { name, key, ...rest } = filter
     // The task ID is derived from the name and key, so a direct lookup replaces the scan.
     if (name !== undefined && key !== undefined) {
       const found = await Promise.all(idsOfKey(name, key, rest.tenant).map(id => this.task(id, { signal })))
       return {
-        tasks: found.filter(task => task !== null && isOfFilter(task, rest)) as TaskView[],
+        tasks: found.filter(task => task !== null && matchesFilter(task, rest)) as TaskView[],
         after: null,
       }
     }
-    return await this.#sender.ask('tasks', { filter, after, limit, ranges }, { signal })
+    return await this.#sender.query('tasks', { filter, after, limit, ranges }, { signal })
   }
 
   /**
@@ -88,15 +88,15 @@ export class ClientCalls {
    * the run has not finished.
    */
   async end(id: string, { wait, signal }: CallOptions & { readonly wait: boolean }): Promise<RunView | null> {
-    return (await this.#sender.ask(wait ? 'result' : 'end', { id }, { signal })).run
+    return (await this.#sender.query(wait ? 'result' : 'end', { id }, { signal })).run
   }
 
   async task(id: string, options?: CallOptions): Promise<TaskView | null> {
-    return (await this.#sender.ask('task', { id }, options)).task
+    return (await this.#sender.query('task', { id }, options)).task
   }
 
   async result(id: string, options?: CallOptions): Promise<RunView> {
-    return (await this.#sender.ask('result', { id }, options)).run
+    return (await this.#sender.query('result', { id }, options)).run
   }
 
   async *tasks(filter: TasksFilter = {}): AsyncGenerator<TaskView> {
@@ -104,7 +104,7 @@ export class ClientCalls {
       throw invalid('filter', filter, 'an object { state, name, tag, signal }')
     const { signal, ...rest } = filter
     if (signal !== undefined) checkSignal(signal)
-    for await (const page of pages(after => this.taskPage(rest, { after, limit: PAGE }, { signal })))
+    for await (const page of paginate(after => this.taskPage(rest, { after, limit: PAGE_SIZE }, { signal })))
       yield* page.tasks
   }
 
@@ -122,28 +122,29 @@ export class ClientCalls {
     const now = this.#clock.now()
     const instant = (value: RunsFilter['since'], field: string): number | undefined =>
       value === undefined ? undefined : readPastInstant(value, field, { now })
-    const asked = { ...rest, since: instant(since, 'since'), until: instant(until, 'until') }
+    const query = { ...rest, since: instant(since, 'since'), until: instant(until, 'until') }
     const source: HistorySource = {
-      page: (after, most) => this.#sender.ask('history', { filter: asked, after, limit: most }, { signal }),
-      counts: async () => (await this.#sender.ask('run-counts', { filter: asked }, { signal })).counts,
+      page: (after, pageSize) =>
+        this.#sender.query('history', { filter: query, after, limit: pageSize }, { signal }),
+      counts: async () => (await this.#sender.query('run-counts', { filter: query }, { signal })).counts,
     }
     return new PagedHistory(source, { limit, cursor })
   }
 
   async #runsOf(id: string, options?: RunsOptions): Promise<readonly RunView[]> {
-    const { signal, limit = 100 } = optionsOf(options, ['limit', 'signal'])
+    const { signal, limit = 100 } = checkedCallOptions(options, ['limit', 'signal'])
     if (!Number.isSafeInteger(limit) || limit < 1 || limit > 1000)
       throw invalid('limit', limit, 'a whole number from 1 to 1000')
-    return (await this.#sender.ask('runs', { id, limit }, { signal })).runs
+    return (await this.#sender.query('runs', { id, limit }, { signal })).runs
   }
 
   async explain(id: string, at?: Instant, options?: CallOptions): Promise<Explanation> {
     const instant = at === undefined ? undefined : readInstant(at, 'at', { now: this.#clock.now() })
-    return (await this.#sender.ask('explain', { id, at: instant }, options)).explanation
+    return (await this.#sender.query('explain', { id, at: instant }, options)).explanation
   }
 
   async logs(id: string, options?: CallOptions): Promise<RunLog> {
-    return (await this.#sender.ask('logs', { id }, options)).logs
+    return (await this.#sender.query('logs', { id }, options)).logs
   }
 
   async cancel(id: string, options?: ChangeOptions): Promise<boolean> {
@@ -159,7 +160,7 @@ export class ClientCalls {
   }
 
   async skip(id: string, at?: Instant, options?: SkipOptions): Promise<Skipped> {
-    const { undo, tz, ...call } = optionsOf(options, ['undo', 'tz', 'signal', 'requestId'])
+    const { undo, tz, ...call } = checkedCallOptions(options, ['undo', 'tz', 'signal', 'requestId'])
     if (undo !== undefined && typeof undo !== 'boolean') throw invalid('undo', undo, 'true or false')
     if (tz !== undefined) checkZone(tz)
     // Strings are sent unparsed, because only the task's owner knows the task's time zone.
@@ -174,87 +175,90 @@ export class ClientCalls {
   }
 
   async send(id: string, name: string, value?: unknown, options?: ChangeOptions): Promise<string> {
-    const message = { name: checkStepName(name, 'name'), value: valueText(value) }
+    const message = { name: checkStepName(name, 'name'), value: serializeValue(value) }
     return (await this.#sender.change('send', { id, ...message }, options)).run
   }
 
   async backfill(id: string, options: BackfillOptions): Promise<BackfillView> {
-    const { signal, ...asked } = optionsOf(options, [...BACKFILL_OPTIONS, 'signal'], () => undefined)
-    checkBackfillShape(asked)
-    const { since, until, concurrency = 1, key, dryRun } = asked as Partial<BackfillOptions>
+    const { signal, ...query } = checkedCallOptions(options, [...BACKFILL_OPTIONS, 'signal'], () => undefined)
+    checkBackfillShape(query)
+    const { since, until, concurrency = 1, key, dryRun } = query as Partial<BackfillOptions>
     if (since === undefined)
       throw invalid(
         'since',
         since,
         "the start of the backfill: a date like '2030-01-24', or a duration before now like '7d'",
       )
-    const sent = (at: Instant, field: string): number | string =>
+    const toWireTime = (at: Instant, field: string): number | string =>
       typeof at === 'string' ? at : readInstant(at, field, { now: this.#clock.now() })
-    const range = { since: sent(since, 'since'), until: until === undefined ? until : sent(until, 'until') }
+    const range = {
+      since: toWireTime(since, 'since'),
+      until: until === undefined ? until : toWireTime(until, 'until'),
+    }
     return this.#sender.change('backfill', { id, ...range, concurrency, key, dryRun }, { signal })
   }
 
   async freeze(options: FreezeOptions): Promise<FreezeView> {
-    const { signal, wait } = optionsOf(options, ['for', 'why', 'wait', 'signal'])
-    const { freeze } = await this.#sender.askMember('freeze', checkedFreeze(options), { signal })
-    return wait === false ? freeze : untilStill(this, freeze, { clock: this.#clock, signal })
+    const { signal, wait } = checkedCallOptions(options, ['for', 'why', 'wait', 'signal'])
+    const { freeze } = await this.#sender.queryMember('freeze', checkedFreeze(options), { signal })
+    return wait === false ? freeze : waitUntilFrozen(this, freeze, { clock: this.#clock, signal })
   }
 
   frozen(options?: CallOptions): Promise<FreezeProgress> {
-    return this.#sender.askMember('frozen', {}, options)
+    return this.#sender.queryMember('frozen', {}, options)
   }
 
   thaw(options?: CallOptions): Promise<Thawed> {
-    return this.#sender.askMember('thaw', {}, options)
+    return this.#sender.queryMember('thaw', {}, options)
   }
 
   async status(options?: CallOptions): Promise<StatusView> {
-    const { status } = await this.#sender.ask('status', {}, options)
+    const { status } = await this.#sender.query('status', {}, options)
     // Nodes before 0.4.0 send only `takesWork`.
     return { ...status, ready: status.takesWork }
   }
 
   async token(options?: TokenOptions): Promise<string> {
-    const { ttl, signal } = optionsOf(options, ['ttl', 'signal'])
+    const { ttl, signal } = checkedCallOptions(options, ['ttl', 'signal'])
     const ttlMs = ttl === undefined ? undefined : parseDuration(ttl, 'ttl')
     if (ttlMs !== undefined && ttlMs > TOKEN_TTL_MS_MAX) throw invalid('ttl', ttl, 'a duration up to 7 days')
-    return (await this.#sender.ask('token', { ttlMs }, { signal })).token
+    return (await this.#sender.query('token', { ttlMs }, { signal })).token
   }
 
   async forget(nodeOrStore: string, options?: CallOptions): Promise<readonly ForgottenStore[]> {
-    return (await this.#sender.ask('forget-stores', { who: checkId(nodeOrStore) }, options)).forgotten
+    return (await this.#sender.query('forget-stores', { who: checkId(nodeOrStore) }, options)).forgotten
   }
 
   async recover(options: RecoverOptions): Promise<readonly string[]> {
-    const { acceptDuplicates, signal } = optionsOf(options, ['acceptDuplicates', 'signal'])
+    const { acceptDuplicates, signal } = checkedCallOptions(options, ['acceptDuplicates', 'signal'])
     if (acceptDuplicates !== true)
       throw invalid(
         'acceptDuplicates',
         acceptDuplicates,
         'true, to confirm that runs recorded only on the lost nodes may run twice',
       )
-    return (await this.#sender.ask('recover', {}, { signal })).missed
+    return (await this.#sender.query('recover', {}, { signal })).missed
   }
 
   async drain(options?: CallOptions): Promise<DrainView> {
-    return (await this.#sender.ask('drain', {}, options)).drain
+    return (await this.#sender.query('drain', {}, options)).drain
   }
 
   async ring(id?: string, options?: CallOptions): Promise<RingView> {
-    return (await this.#sender.ask('ring', { id: id === undefined ? id : checkId(id) }, options)).ring
+    return (await this.#sender.query('ring', { id: id === undefined ? id : checkId(id) }, options)).ring
   }
 
   /** Takes consistent snapshots on all nodes, for `carillon backup`. */
   openBackup(options?: CallOptions): Promise<BackupCut> {
-    return this.#sender.ask('backup-open', {}, options).catch(rethrowBackupError)
+    return this.#sender.query('backup-open', {}, options).catch(rethrowBackupError)
   }
 
   readBackup(backup: string, read: BackupRead, options?: CallOptions): Promise<BackupPage> {
-    return this.#sender.ask('backup-read', { backup, ...read }, options)
+    return this.#sender.query('backup-read', { backup, ...read }, options)
   }
 
   async closeBackup(backup: string, options?: CallOptions): Promise<void> {
-    await this.#sender.ask('backup-close', { backup }, options)
+    await this.#sender.query('backup-close', { backup }, options)
   }
 
   async restoreInbox(id: string, inbox: Inbox, options?: CallOptions): Promise<void> {
@@ -263,24 +267,24 @@ export class ClientCalls {
 
   /** Returns one page of the run history in its stored format, for a backup. */
   copyHistory(after: string | undefined, options?: CallOptions): Promise<CopiedRuns> {
-    return this.#sender.ask('copy-history', { after }, options)
+    return this.#sender.query('copy-history', { after }, options)
   }
 
   async restoreHistory(copy: CopiedRuns, options?: CallOptions): Promise<void> {
-    await this.#sender.ask('restore-history', { copy }, options)
+    await this.#sender.query('restore-history', { copy }, options)
   }
 }
 
 /** Serializes a message or payload as JSON. Throws INVALID if it is too large. */
-export function valueText(value: unknown): string {
-  const text = messageText(value)
+export function serializeValue(value: unknown): string {
+  const text = serializeMessage(value)
   const bytes = Buffer.byteLength(text)
   if (bytes <= PAYLOAD_BYTES_MAX) return text
   const why = `value is ${bytes} bytes as JSON, which exceeds the limit of ${PAYLOAD_BYTES_MAX}. Store large data elsewhere and send a reference to it.`
   throw new CarillonError('INVALID', why, { field: 'value' })
 }
 
-function isOfFilter(
+function matchesFilter(
   { state, policy, tenant }: TaskView,
   filter: Pick<TaskFilter, 'state' | 'tag' | 'tenant'>,
 ): boolean {

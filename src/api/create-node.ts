@@ -6,7 +6,7 @@ import { portOfSlot, slotPath } from '../adapters/stores/slots.ts'
 import {
   announceApi,
   apiToken,
-  freshToken,
+  generateToken,
   hasOtherToken,
   withdrawApi,
 } from '../adapters/system/api-files.ts'
@@ -18,21 +18,21 @@ import { redact } from '../lib/redact.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import type { TlsFiles } from './contracts/server.ts'
 import { unusedTokenWarning, withEnvironment } from './environment.ts'
-import { placeOf } from './handlers/handler-at.ts'
+import { getHandlerPlacement } from './handlers/handler-at.ts'
 import { tracingLoaded } from './handlers/tracing.ts'
 import { loadHttp } from './load-http.ts'
 import { LocalNode } from './local-node.ts'
 import { meshSettings } from './mesh-options.ts'
 import {
   apiUrls,
-  beatFor,
   checkApiUrl,
   checkedLimits,
   checkHandlers,
   encryptionKeys,
-  keptRuns,
+  monitorEventLoopDelay,
   monitorSettings,
   parseListen,
+  parseRetention,
   storeUrl,
   urlOfSlot,
 } from './node-options.ts'
@@ -83,7 +83,7 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
   const address = parseListen(options.http, 'http')
   const givenUrl = checkApiUrl(options.http)
   const monitor = monitorSettings(options)
-  const log = logOf(options)
+  const log = createLogger(options)
   const mesh = meshSettings(options)
   startThreadPool()
   const canTrace = tracingLoaded()
@@ -96,12 +96,12 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     keys: encryptionKeys(options),
     durability: options.durability ?? 'sync',
     repair: options.repair ?? false,
-    past: keptRuns(options),
+    past: parseRetention(options),
     mesh,
     monitor,
     commands: options.commands,
   }
-  const started = await startThread('engine-thread', port => ({ port, ...data }), { tell: log })
+  const started = await startThread('engine-thread', port => ({ port, ...data }), { log: log })
   await canTrace
   const { profile = 'balanced' } = options
   const node = new LocalNode(
@@ -119,14 +119,14 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
       limits: checkedLimits(options.limits),
       capture: options.capture,
       handlers: { ...commandHandler(options), ...options.handlers },
-      getsReady: store !== undefined && mesh?.join.length === 0,
+      autoBootstraps: store !== undefined && mesh?.join.length === 0,
     },
     { ...started, commands: options.commands },
   )
-  if (monitor !== undefined) beatFor(monitor, node.closed)
+  if (monitor !== undefined) monitorEventLoopDelay(monitor, node.closed)
   if (log !== undefined) {
-    node.tell(log)
-    if (process.pid === 1 && leavesProcesses(options))
+    node.logWarningsTo(log)
+    if (process.pid === 1 && spawnsProcesses(options))
       log(
         'Node.js is running as PID 1 and does not reap the background processes of commands and handlers, so zombie processes will accumulate. Start the container with --init (`init: true` in Compose).',
       )
@@ -137,9 +137,9 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     const warning = unusedTokenWarning(options, process.env)
     if (warning !== undefined) log(warning)
   }
-  if (node.placed !== undefined || address !== undefined)
-    await node.handedOutAfter(
-      placed(node).then(() =>
+  if (node.handlersReady !== undefined || address !== undefined)
+    await node.bufferEventsUntil(
+      waitForHandlers(node).then(() =>
         address === undefined ? undefined : openApi(node, address, givenUrl, options, log),
       ),
     )
@@ -156,9 +156,9 @@ function checkOptions(options: CreateNodeOptions<Handlers>): void {
 }
 
 /** Waits for the handlers to load. Closes the node if one fails to load. */
-async function placed(node: LocalNode): Promise<void> {
+async function waitForHandlers(node: LocalNode): Promise<void> {
   try {
-    await node.placed
+    await node.handlersReady
   } catch (error) {
     await node.close({ graceMs: 0 }).catch(() => undefined)
     throw error
@@ -178,7 +178,7 @@ async function openApi(
   const port = slot === undefined ? address.port : portOfSlot(address.port, slot)
   try {
     const given = typeof http === 'object' ? http.token?.trim() : undefined
-    const token = given ?? (dataDir === undefined ? freshToken() : await apiToken(dataDir))
+    const token = given ?? (dataDir === undefined ? generateToken() : await apiToken(dataDir))
     if (
       dataDir !== undefined &&
       token === process.env.CARILLON_TOKEN?.trim() &&
@@ -220,7 +220,7 @@ function tlsOf(http: CreateNodeOptions<Handlers>['http']): TlsFiles | undefined 
 }
 
 /** Returns the function that logs warnings, or undefined if logging is disabled. */
-function logOf({ log }: CreateNodeOptions<Handlers>): Log | undefined {
+function createLogger({ log }: CreateNodeOptions<Handlers>): Log | undefined {
   if (log === false) return undefined
   if (log === undefined) return line => void process.stderr.write(`carillon: ${redact(line)}\n`)
   if (typeof log !== 'function') throw invalid('log', log, 'false, or a function that receives each log line')
@@ -228,10 +228,10 @@ function logOf({ log }: CreateNodeOptions<Handlers>): Log | undefined {
 }
 
 /** Returns true if the node starts child processes, which may leave orphaned processes behind. */
-function leavesProcesses({ commands = false, handlers = {} }: CreateNodeOptions<Handlers>): boolean {
+function spawnsProcesses({ commands = false, handlers = {} }: CreateNodeOptions<Handlers>): boolean {
   return (
     commands !== false ||
-    Object.values(handlers).some(handler => placeOf(handler)?.workers?.run === 'process')
+    Object.values(handlers).some(handler => getHandlerPlacement(handler)?.workers?.run === 'process')
   )
 }
 

@@ -32,7 +32,7 @@ export class EngineLink {
   /** Registers the components and starts the channel. Call this only once. */
   start(...users: LinkUser[]): void {
     this.#users.push(...users)
-    this.#channel.start({ frame: bytes => this.#frame(bytes), closed: () => this.#closed() })
+    this.#channel.start({ frame: bytes => this.#onFrame(bytes), closed: () => this.#onClosed() })
   }
 
   /** Schedules a flush in a microtask. */
@@ -49,7 +49,7 @@ export class EngineLink {
     if (!this.#open) return
     this.flush()
     this.#channel.close()
-    this.#closed()
+    this.#onClosed()
   }
 
   /** Sends pending messages immediately, for example when a large batch should not wait for the microtask. */
@@ -62,7 +62,7 @@ export class EngineLink {
   }
 
   /** A corrupt frame closes the link, because later frames cannot be trusted. It must not crash the application. */
-  #frame(bytes: Uint8Array): void {
+  #onFrame(bytes: Uint8Array): void {
     if (!this.#open) return
     try {
       const reader = new ByteReader(bytes)
@@ -76,7 +76,7 @@ export class EngineLink {
     }
   }
 
-  #closed(): void {
+  #onClosed(): void {
     if (!this.#open) return
     this.#open = false
     for (const user of this.#users) user.closed()

@@ -4,8 +4,8 @@
  */
 
 import { CarillonError } from '../errors.ts'
-import { checkerOf } from '../model/task/options/schema.ts'
-import { KEY_HEAD } from './contracts/access.ts'
+import { createValidator } from '../model/task/options/schema.ts'
+import { ACCESS_KEY_PREFIX } from './contracts/access.ts'
 import { TOKEN_PREFIX } from './mesh-options.ts'
 import { encryptionKeys } from './node-options.ts'
 import { type CreateNodeOptions, type MeshOptions, TOKEN } from './options.ts'
@@ -71,10 +71,10 @@ export function unusedTokenWarning({ http }: Options, env: Environment): string 
 }
 
 function holdsAccessKey(env: Environment): boolean {
-  return env.CARILLON_TOKEN?.trim().startsWith(KEY_HEAD) === true
+  return env.CARILLON_TOKEN?.trim().startsWith(ACCESS_KEY_PREFIX) === true
 }
 
-const checkToken = checkerOf(TOKEN)
+const checkToken = createValidator(TOKEN)
 
 function checkedToken(value: string | undefined, variable: string): string | undefined {
   const token = value?.trim() || undefined

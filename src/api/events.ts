@@ -7,7 +7,7 @@
 import { CarillonError, isCarillonError } from '../errors.ts'
 import { CorruptBytes } from '../lib/bytes.ts'
 import { sleep } from '../lib/try-again.ts'
-import type { CallAnswers, CallRequest } from '../model/wire/calls.ts'
+import type { CallRequest, CallResponses } from '../model/wire/calls.ts'
 import {
   type EventBatch,
   type EventFilter,
@@ -20,12 +20,12 @@ import {
 import type { WorkerClock } from './workers/worker.ts'
 
 interface EventFeedParts {
-  readonly ask: (request: CallRequest<'watch'>, signal: AbortSignal) => Promise<CallAnswers['watch']>
+  readonly query: (request: CallRequest<'watch'>, signal: AbortSignal) => Promise<CallResponses['watch']>
   readonly clock: Pick<WorkerClock, 'monotonic' | 'setTimer'>
 }
 
-const WAIT_MS = 5000
-const AGAIN_MS = 500
+const LONG_POLL_MS = 5000
+const RETRY_DELAY_MS = 500
 /** The pause between polls, which lets events accumulate into one response. */
 const PAUSE_MS = 20
 /** Maximum number of (node, topic) pairs whose sequence numbers are tracked. A restarted node counts as a new node. */
@@ -35,13 +35,13 @@ export class EventFeed {
   readonly #parts: EventFeedParts
   readonly #recent = new RecentEvents()
   /** The next expected sequence number, keyed by node incarnation and topic. */
-  readonly #next = new Map<string, number>()
-  readonly #ended = new Set<() => void>()
+  readonly #nextSequence = new Map<string, number>()
+  readonly #watcherClosers = new Set<() => void>()
   #topics: readonly string[] = []
   /** The cursor from the last response. */
-  #after: string | undefined
+  #cursor: string | undefined
   /** Aborts the poll loop for the current topics. Undefined while there are no readers. */
-  #asking: AbortController | undefined
+  #polling: AbortController | undefined
   #isStopped = false
 
   constructor(parts: EventFeedParts) {
@@ -49,14 +49,14 @@ export class EventFeed {
   }
 
   /** Opens a reader. `onEvents` is called whenever new events are available. */
-  read(filter: EventFilter, arrived: () => void): EventReader {
+  read(filter: EventFilter, onEvents: () => void): EventReader {
     const wanted = new Set([...this.#recent.topics, ...topicsOf(filter)])
     if (wanted.size > WATCHED_TOPICS_MAX)
       throw new CarillonError(
         'TOO_MANY',
         `Cannot watch the events of more than ${WATCHED_TOPICS_MAX} handlers by name. Omit \`name\` and filter the events yourself.`,
       )
-    const reader = this.#recent.read(filter, arrived)
+    const reader = this.#recent.read(filter, onEvents)
     this.#readersChanged()
     return {
       take: lengthMax => reader.take(lengthMax),
@@ -76,21 +76,21 @@ export class EventFeed {
     const reader = this.read(filter, () => wake())
     const events: MeshEvent[] = []
     let at = 0
-    let isOver = false
+    let isDone = false
     const end = (): void => {
-      if (isOver) return
-      isOver = true
+      if (isDone) return
+      isDone = true
       reader.close()
-      this.#ended.delete(end)
+      this.#watcherClosers.delete(end)
       signal?.removeEventListener('abort', end)
       wake()
     }
-    this.#ended.add(end)
+    this.#watcherClosers.add(end)
     signal?.addEventListener('abort', end)
     if (this.#isStopped || signal?.aborted === true) end()
     const over: IteratorReturnResult<undefined> = { done: true, value: undefined }
     const next = async (): Promise<IteratorResult<MeshEvent, undefined>> => {
-      while (!isOver) {
+      while (!isDone) {
         if (at === events.length) {
           events.length = 0
           at = 0
@@ -125,8 +125,8 @@ export class EventFeed {
 
   stop(): void {
     this.#isStopped = true
-    this.#endAsking()
-    for (const end of [...this.#ended]) end()
+    this.#stopPolling()
+    for (const end of [...this.#watcherClosers]) end()
   }
 
   #readersChanged(): void {
@@ -135,46 +135,46 @@ export class EventFeed {
     if (topics.length === this.#topics.length && topics.every(topic => this.#topics.includes(topic))) return
     this.#topics = topics
     // Discard the sequence numbers of unwatched topics. Otherwise, subscribing again would report a false gap.
-    for (const source of this.#next.keys())
-      if (!wanted.has(source.slice(source.indexOf(' ') + 1))) this.#next.delete(source)
-    this.#endAsking()
+    for (const source of this.#nextSequence.keys())
+      if (!wanted.has(source.slice(source.indexOf(' ') + 1))) this.#nextSequence.delete(source)
+    this.#stopPolling()
     // Start polling synchronously, so that the reader sees the events caused by the application's next call.
-    if (!this.#isStopped && topics.length > 0) void this.#ask(topics)
-    else this.#after = undefined
+    if (!this.#isStopped && topics.length > 0) void this.#poll(topics)
+    else this.#cursor = undefined
   }
 
-  #endAsking(): void {
-    this.#asking?.abort()
-    this.#asking = undefined
+  #stopPolling(): void {
+    this.#polling?.abort()
+    this.#polling = undefined
   }
 
-  async #ask(topics: readonly string[]): Promise<void> {
-    const { ask, clock } = this.#parts
-    const asking = new AbortController()
-    this.#asking = asking
-    while (this.#asking === asking) {
+  async #poll(topics: readonly string[]): Promise<void> {
+    const { query: ask, clock } = this.#parts
+    const polling = new AbortController()
+    this.#polling = polling
+    while (this.#polling === polling) {
       let pauseMs = PAUSE_MS
       try {
-        const request = { method: 'watch', topics, after: this.#after, waitMs: WAIT_MS } as const
-        const answer = await ask(request, asking.signal)
+        const request = { method: 'watch', topics, after: this.#cursor, waitMs: LONG_POLL_MS } as const
+        const response = await ask(request, polling.signal)
         // A newer poll loop has replaced this one. It uses the same cursor, so this response can be dropped.
-        if (this.#asking !== asking) return
-        this.#after = answer.after
-        for (const text of answer.batches) this.#take(text)
-        if (answer.batches.length === 0) pauseMs = 0
+        if (this.#polling !== polling) return
+        this.#cursor = response.after
+        for (const text of response.batches) this.#receiveBatch(text)
+        if (response.batches.length === 0) pauseMs = 0
       } catch (error) {
-        if (this.#asking !== asking) return
+        if (this.#polling !== polling) return
         if (isCarillonError(error, 'ENGINE_STOPPED') || isCarillonError(error, 'CLOSED')) {
-          this.#after = undefined
-          return this.#endAsking()
+          this.#cursor = undefined
+          return this.#stopPolling()
         }
-        pauseMs = AGAIN_MS
+        pauseMs = RETRY_DELAY_MS
       }
       if (pauseMs > 0) await sleep(clock, pauseMs)
     }
   }
 
-  #take(text: string): void {
+  #receiveBatch(text: string): void {
     let batch: EventBatch
     try {
       batch = readBatch(text)
@@ -185,11 +185,11 @@ export class EventFeed {
     }
     const { node, start, topic, at, first, events } = batch
     const source = `${start} ${topic}`
-    const expected = this.#next.get(source)
+    const expected = this.#nextSequence.get(source)
     // Gossip can reorder batches. Drop a late batch, because its events were already reported as a gap.
     if (expected !== undefined && first < expected) return
-    if (this.#next.size >= SOURCES_MAX) this.#next.clear()
-    this.#next.set(source, first + events.length)
+    if (this.#nextSequence.size >= SOURCES_MAX) this.#nextSequence.clear()
+    this.#nextSequence.set(source, first + events.length)
     const missing = expected === undefined ? 0 : first - expected
     const gap: MeshEvent[] = missing > 0 ? [{ type: 'gap', count: missing, at, node }] : []
     this.#recent.add(topic, [...gap, ...events], text.length)
@@ -197,7 +197,7 @@ export class EventFeed {
 }
 
 /** An event as delivered to a reader. */
-interface TakenEvent {
+interface DeliveredEvent {
   readonly event: MeshEvent
   /** The event as JSON, serialized once for all readers. */
   readonly json: string
@@ -205,7 +205,7 @@ interface TakenEvent {
 
 interface EventReader {
   /** Returns the matching events since the last call. Stops once their total length reaches `lengthMax` characters. */
-  take(lengthMax?: number): TakenEvent[]
+  take(lengthMax?: number): DeliveredEvent[]
   close(): void
 }
 
@@ -213,7 +213,7 @@ interface EventReader {
 const EVENTS_MAX = 20_000
 const LENGTH_MAX = 8 * 1024 * 1024
 
-class Kept implements TakenEvent {
+class BufferedEvent implements DeliveredEvent {
   readonly topic: string
   readonly event: MeshEvent
   readonly length: number
@@ -236,11 +236,11 @@ class Kept implements TakenEvent {
  * reader uses no extra memory. A reader that falls behind the buffer receives a `gap` event.
  */
 export class RecentEvents {
-  #kept: Kept[] = []
+  #buffer: BufferedEvent[] = []
   #length = 0
   /** The absolute position of the oldest buffered event. */
   #first = 0
-  readonly #readers = new Set<{ readonly topics: readonly string[]; readonly arrived: () => void }>()
+  readonly #readers = new Set<{ readonly topics: readonly string[]; readonly onEvents: () => void }>()
 
   /** The topics that have at least one reader. */
   get topics(): Set<string> {
@@ -248,24 +248,24 @@ export class RecentEvents {
   }
 
   /** Opens a reader. `onEvents` signals new events, which the reader may take immediately or later. */
-  read(filter: EventFilter, arrived: () => void): EventReader {
+  read(filter: EventFilter, onEvents: () => void): EventReader {
     const topics = topicsOf(filter)
-    const reader = { topics, arrived }
+    const reader = { topics, onEvents: onEvents }
     this.#readers.add(reader)
     let position = this.#end
     return {
       take: (lengthMax = Number.POSITIVE_INFINITY) => {
-        const taken: TakenEvent[] = []
+        const taken: DeliveredEvent[] = []
         let length = 0
         if (position < this.#first) {
-          taken.push(missed(this.#first - position, this.#kept[0]?.event.at))
+          taken.push(gapEvent(this.#first - position, this.#buffer[0]?.event.at))
           position = this.#first
         }
         for (; position < this.#end && length < lengthMax; position++) {
-          const kept = this.#kept[position - this.#first] as Kept
-          if (!topics.includes(kept.topic) || !matchesEvent(kept.event, filter)) continue
-          taken.push(kept)
-          length += kept.length
+          const buffered = this.#buffer[position - this.#first] as BufferedEvent
+          if (!topics.includes(buffered.topic) || !matchesEvent(buffered.event, filter)) continue
+          taken.push(buffered)
+          length += buffered.length
         }
         return taken
       },
@@ -276,29 +276,29 @@ export class RecentEvents {
   /** Appends a batch of events. `length` is the size of the encoded batch, in characters. */
   add(topic: string, events: readonly MeshEvent[], length: number): void {
     const each = length / Math.max(1, events.length)
-    for (const event of events) this.#kept.push(new Kept(topic, event, each))
+    for (const event of events) this.#buffer.push(new BufferedEvent(topic, event, each))
     this.#length += length
-    this.#forget()
-    for (const reader of [...this.#readers]) if (reader.topics.includes(topic)) reader.arrived()
+    this.#evict()
+    for (const reader of [...this.#readers]) if (reader.topics.includes(topic)) reader.onEvents()
   }
 
   get #end(): number {
-    return this.#first + this.#kept.length
+    return this.#first + this.#buffer.length
   }
 
   /** Evicts half of a full buffer at a time, because every eviction copies the remaining events. */
-  #forget(): void {
-    if (this.#kept.length <= EVENTS_MAX && this.#length <= LENGTH_MAX) return
+  #evict(): void {
+    if (this.#buffer.length <= EVENTS_MAX && this.#length <= LENGTH_MAX) return
     let over = 0
-    while (this.#kept.length - over > EVENTS_MAX / 2 || this.#length > LENGTH_MAX / 2)
-      this.#length -= (this.#kept[over++] as Kept).length
-    this.#kept = this.#kept.slice(over)
+    while (this.#buffer.length - over > EVENTS_MAX / 2 || this.#length > LENGTH_MAX / 2)
+      this.#length -= (this.#buffer[over++] as BufferedEvent).length
+    this.#buffer = this.#buffer.slice(over)
     this.#first += over
   }
 }
 
 /** Creates the `gap` event for a reader that fell behind the buffer. */
-function missed(count: number, at = 0): TakenEvent {
+function gapEvent(count: number, at = 0): DeliveredEvent {
   const event: MeshEvent = { type: 'gap', count, at, node: '' }
   return { event, json: JSON.stringify(event) }
 }

@@ -26,30 +26,30 @@ const {
   drained: _drained,
   started: _started,
   stopped: _stopped,
-  ...ofClients
+  ...clientEvents
 } = NODE_EVENTS
-export const CLIENT_EVENTS: Readonly<Record<keyof ClientEvents, true>> = ofClients
+export const CLIENT_EVENTS: Readonly<Record<keyof ClientEvents, true>> = clientEvents
 
 /** Events beyond this limit are dropped. A node that starts after long downtime can produce this many run events. */
-const HELD_MAX = 10_000
+const BUFFERED_EVENTS_MAX = 10_000
 
 type AnyListener = (event: EngineEvent) => void
 
 export class Listeners {
   readonly #byType = new Map<string, Set<AnyListener>>()
   /** Events emitted before `createNode()` has resolved. */
-  #held: EngineEvent[] | undefined
-  #teller: AnyListener | undefined
+  #buffered: EngineEvent[] | undefined
+  #observer: AnyListener | undefined
 
   /** Buffers events until `flushBuffered()`, because the user cannot add listeners before `createNode()` resolves. */
-  hold(): void {
-    this.#held = []
+  startBuffering(): void {
+    this.#buffered = []
   }
 
-  tellHeld(): void {
-    const held = this.#held ?? []
-    this.#held = undefined
-    for (const event of held) this.emit(event)
+  flushBuffered(): void {
+    const buffered = this.#buffered ?? []
+    this.#buffered = undefined
+    for (const event of buffered) this.emit(event)
   }
 
   hasListener(type: EngineEvent['type']): boolean {
@@ -57,13 +57,13 @@ export class Listeners {
   }
 
   /** Sets an observer that receives every event, even if the event has no listener. */
-  tellAlso(teller: AnyListener): void {
-    this.#teller = teller
+  setObserver(observer: AnyListener): void {
+    this.#observer = observer
   }
 
   /** Whether run events have listeners, or may soon have them. The engine sends run events only on request. */
-  get wantRuns(): boolean {
-    return this.#held !== undefined || this.#byType.has('run') || this.#byType.has('retry')
+  get wantsRunEvents(): boolean {
+    return this.#buffered !== undefined || this.#byType.has('run') || this.#byType.has('retry')
   }
 
   add<Type extends keyof NodeEvents>(type: Type, listener: NodeEvents[Type]): void {
@@ -79,19 +79,19 @@ export class Listeners {
   }
 
   emit(event: EngineEvent): void {
-    if (this.#held !== undefined) {
-      if (this.#held.length < HELD_MAX) this.#held.push(event)
+    if (this.#buffered !== undefined) {
+      if (this.#buffered.length < BUFFERED_EVENTS_MAX) this.#buffered.push(event)
       return
     }
     for (const listener of this.#byType.get(event.type) ?? []) callListener(listener, event)
-    if (this.#teller !== undefined) callListener(this.#teller, event)
+    if (this.#observer !== undefined) callListener(this.#observer, event)
   }
 }
 
 /** Calls a listener. If it throws, the error becomes an uncaught exception without interrupting the caller. */
-export function callListener<T>(listener: (news: T) => void, news: T): void {
+export function callListener<T>(listener: (event: T) => void, event: T): void {
   try {
-    listener(news)
+    listener(event)
   } catch (error) {
     queueMicrotask(() => {
       throw error

@@ -9,7 +9,7 @@ import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base
 import { checkSignal } from './call-options.ts'
 import { withMeshSecret } from './environment.ts'
 import { CLIENT_EVENTS } from './listeners.ts'
-import { entrySettings } from './mesh-options.ts'
+import { parseJoinSettings } from './mesh-options.ts'
 import { checkedLimits, checkHandlers } from './node-options.ts'
 import { type CreateClientOptions, checkClientShape } from './options.ts'
 import { abortError, startThread } from './thread.ts'
@@ -19,12 +19,12 @@ export class LocalClient extends BaseClient {
   readonly alerts: AlertCalls
 
   constructor(parts: BaseClientParts, options: BaseClientOptions) {
-    super(parts, options, { what: 'client', events: CLIENT_EVENTS, isAlone: false })
+    super(parts, options, { what: 'client', events: CLIENT_EVENTS, isStandalone: false })
     this.alerts = new AlertCalls(this.settings)
   }
 }
 
-const WAIT_MS = 10_000
+const CONNECT_TIMEOUT_MS = 10_000
 
 /** Implements `createClient()`, but returns the concrete class, so that callers can use its internal methods. */
 export async function openClient<C extends LocalClient>(
@@ -32,8 +32,8 @@ export async function openClient<C extends LocalClient>(
   Class: new (parts: BaseClientParts, options: BaseClientOptions) => C,
 ): Promise<C> {
   checkOptions(options)
-  const { join, waitMs = WAIT_MS, signal } = options
-  const entry = entrySettings(join, withMeshSecret(options, process.env))
+  const { join, waitMs = CONNECT_TIMEOUT_MS, signal } = options
+  const entry = parseJoinSettings(join, withMeshSecret(options, process.env))
   const started = await startThread('client-thread', port => ({ port, mesh: entry, waitMs }), { signal })
   const client = new Class(
     { ...started, random: new SystemRandom(), clock: new SystemClock() },
@@ -48,7 +48,7 @@ export async function openClient<C extends LocalClient>(
     },
   )
   try {
-    await client.placed
+    await client.handlersReady
   } catch (error) {
     await client.close({ graceMs: 0 }).catch(() => undefined)
     throw error

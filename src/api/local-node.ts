@@ -1,11 +1,11 @@
 /** The object that `createNode()` returns: a BaseClient with an engine thread and an optional HTTP API. */
 
 import { CarillonError } from '../errors.ts'
-import { type EngineEvent, rangesText } from '../model/wire/calls.ts'
+import { type EngineEvent, encodeRangeSet } from '../model/wire/calls.ts'
 import { AccessKeys } from './access-keys.ts'
 import { AlertCalls } from './alerts.ts'
 import { HttpAddresses, type OwnApi } from './api-addresses.ts'
-import { pageHandler } from './app-page.ts'
+import { createDashboardHandler } from './app-page.ts'
 import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base-client.ts'
 import type { HttpServer, MountedApi } from './contracts/server.ts'
 import { NODE_EVENTS } from './listeners.ts'
@@ -15,7 +15,7 @@ import { DuplicateScheduleCheck, type Log, Warnings } from './warnings.ts'
 import { LeasedRuns } from './workers/leased-runs.ts'
 
 /** All ranges of a standalone node. */
-const RANGES = rangesText(Array(256).keys())
+const STANDALONE_RANGES = encodeRangeSet(Array(256).keys())
 
 interface NodeAddresses {
   readonly slot?: number | undefined
@@ -38,24 +38,24 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   readonly alerts: AlertCalls
   /** Leases runs to workers that poll over HTTP. */
   readonly workers: LeasedRuns
-  readonly #isAlone: boolean
+  readonly #isStandalone: boolean
   #http: (OpenApi & { readonly server: HttpServer }) | undefined
   #httpClosed: Promise<void> | undefined
   /** The dashboards that are mounted in the application's own servers. */
   readonly #mounted: MountedApi[] = []
-  #arePagesClosed = false
+  #isDashboardClosed = false
   #log: Log | undefined
 
   constructor(parts: BaseClientParts, options: BaseClientOptions, own: NodeAddresses = {}) {
     const isAlone = own.isAlone ?? own.address === undefined
-    super(parts, options, { what: 'node', events: NODE_EVENTS, isAlone })
-    this.#isAlone = isAlone
+    super(parts, options, { what: 'node', events: NODE_EVENTS, isStandalone: isAlone })
+    this.#isStandalone = isAlone
     this.slot = own.slot
     this.address = own.address
     this.monitor = own.monitor
     this.keys = new AccessKeys(this.settings, () => parts.clock.now())
     this.members = new HttpAddresses({
-      ...{ settings: this.settings, isAlone, now: () => parts.clock.now() },
+      ...{ settings: this.settings, isStandalone: isAlone, now: () => parts.clock.now() },
       ready: options => this.ready(options),
       status: options => this.status(options),
       ring: options => this.ring(undefined, options),
@@ -84,10 +84,10 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   }
 
   dashboard<AppRequest>(options: DashboardOptions<AppRequest> = {}): DashboardHandler<AppRequest> {
-    return pageHandler(options, this.#http?.token, async settings => {
+    return createDashboardHandler(options, this.#http?.token, async settings => {
       const { mountApi } = await loadHttp()
       const api = mountApi(this, settings, this.#log)
-      if (this.#arePagesClosed) api.close()
+      if (this.#isDashboardClosed) api.close()
       this.#mounted.push(api)
       return api
     })
@@ -102,26 +102,26 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   }
 
   closeDashboard(): void {
-    this.#arePagesClosed = true
+    this.#isDashboardClosed = true
     for (const api of this.#mounted) api.close()
   }
 
   /** Buffers events until the event-loop turn after `startup` settles, so that the user has time to add listeners. */
-  async handedOutAfter(comesUp: Promise<void>): Promise<void> {
-    this.listeners.hold()
+  async bufferEventsUntil(startup: Promise<void>): Promise<void> {
+    this.listeners.startBuffering()
     this.announceListeners()
     try {
-      await comesUp
+      await startup
     } finally {
       setImmediate(() => {
-        this.listeners.tellHeld()
+        this.listeners.flushBuffered()
         this.announceListeners()
       })
     }
   }
 
   /** Logs warnings about problems for which the application has no listener. */
-  tell(log: Log): void {
+  logWarningsTo(log: Log): void {
     this.#log = log
     const warnings = new Warnings({
       log,
@@ -130,18 +130,21 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
       waitsFor: () => this.waitsFor,
       later: (act, ms) => void setTimeout(act, ms).unref(),
     })
-    this.listeners.tellAlso(event => warnings.event(event))
-    this.onHandlerWarning(line => warnings.ofHandler(line))
-    warnings.lookForMesh()
-    warnings.lookForLimits(() => BaseClient.handlersMissing(this))
+    this.listeners.setObserver(event => warnings.event(event))
+    this.onHandlerWarning(line => warnings.logHandlerWarning(line))
+    warnings.warnIfNotReady()
+    warnings.warnOfUnusedLimits(() => BaseClient.handlersMissing(this))
     const duplicateScheduleCheck = new DuplicateScheduleCheck({
       log,
       task: id => this.task(id),
       // Passing ranges makes a standalone node stop scanning after a few thousand tasks, even if none matched.
       tasksOf: (name, limit) =>
-        this.taskPage({ name }, { after: undefined, limit, ranges: this.#isAlone ? RANGES : undefined }),
+        this.taskPage(
+          { name },
+          { after: undefined, limit, ranges: this.#isStandalone ? STANDALONE_RANGES : undefined },
+        ),
     })
-    this.tellOfUnnamed(task => duplicateScheduleCheck.made(task))
+    this.onRecurringWithoutId(task => duplicateScheduleCheck.onScheduled(task))
   }
 
   /** Emits the audit event for a change made through the HTTP API. */
@@ -156,11 +159,11 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   }
 
   /** All callers await the same server shutdown, so the port is free once `close()` resolves. */
-  protected override async closeRest(isLast = true): Promise<void> {
+  protected override async closeExtensions(isLast = true): Promise<void> {
     this.members.stop()
-    this.workers.leave()
+    this.workers.drain()
     // Keep the server open while HTTP workers have runs, because the engine waits for their outcomes.
-    if (!isLast && this.workers.isAtWork) return
+    if (!isLast && this.workers.hasActiveLeases) return
     this.closeDashboard()
     this.#httpClosed ??= this.#http?.server.close()
     this.#http = undefined

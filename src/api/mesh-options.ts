@@ -1,8 +1,14 @@
 /** Validates the mesh options of a node or client, and applies their defaults. */
 
-import { checkJoinAddress, DATABASE, isLocal, LOOPBACK, namesPort } from '../adapters/network/addresses.ts'
-import { accessIn, SECRET_LENGTH_MIN } from '../adapters/network/mesh-secret.ts'
-import type { EntrySettings } from '../adapters/network/open-network.ts'
+import {
+  checkJoinAddress,
+  DATABASE,
+  hasExplicitPort,
+  isLocal,
+  LOOPBACK,
+} from '../adapters/network/addresses.ts'
+import { parseMeshAccess, SECRET_LENGTH_MIN } from '../adapters/network/mesh-secret.ts'
+import type { JoinSettings } from '../adapters/network/open-network.ts'
 import type { MeshSettings } from '../adapters/threads/thread-data.ts'
 import { CarillonError } from '../errors.ts'
 import { invalid } from '../model/task/options/schema.ts'
@@ -11,7 +17,7 @@ import type { CreateNodeOptions, MeshOptions } from './options.ts'
 import type { Handlers } from './types.ts'
 
 /** Options that have no meaning without `listen` or `join`. */
-const OF_MESHES = ['mesh', 'advertise', 'network', 'slots'] as const
+const MESH_ONLY_OPTIONS = ['mesh', 'advertise', 'network', 'slots'] as const
 /** A smaller value was probably meant as seconds rather than milliseconds. */
 const FORGET_AFTER_MS_MIN = 60_000
 export const TOKEN_PREFIX = 'crl1.'
@@ -21,14 +27,14 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
   const { join = [], mesh = {}, network = 'lan' } = options
   const advertise = options.advertise?.trim()
   // A node that joins only nodes on the same host listens on the loopback interface by default.
-  const isOfHost = join.length > 0 && join.every(each => isLocal(each.trim()))
-  const listen = options.listen?.trim() ?? (isOfHost ? LOOPBACK : undefined)
+  const joinsLocally = join.length > 0 && join.every(each => isLocal(each.trim()))
+  const listen = options.listen?.trim() ?? (joinsLocally ? LOOPBACK : undefined)
   if (listen === undefined && join.length === 0) {
-    const idle = OF_MESHES.find(option => options[option] !== undefined)
-    if (idle === undefined) return undefined
+    const unusedOption = MESH_ONLY_OPTIONS.find(option => options[option] !== undefined)
+    if (unusedOption === undefined) return undefined
     throw new CarillonError(
       'INVALID',
-      `${idle} requires listen. Set the address at which other nodes reach this node, like listen: '0.0.0.0:7400'.`,
+      `${unusedOption} requires listen. Set the address at which other nodes reach this node, like listen: '0.0.0.0:7400'.`,
       { field: 'listen' },
     )
   }
@@ -46,7 +52,7 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
       { field: 'listen' },
     )
   if (listen === DATABASE && options.store !== undefined) checkDatabaseOnly(options)
-  const entry = entrySettings(join, mesh)
+  const entry = parseJoinSettings(join, mesh)
   if (options.store !== undefined && join.length === 0 && mesh.expect !== undefined)
     throw invalid(
       'mesh.expect',
@@ -57,7 +63,7 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
     listen,
     advertise,
     // Never switch away from an explicit port or an advertised address, because other nodes rely on it.
-    movesPort: !namesPort(listen) && advertise === undefined,
+    movesPort: !hasExplicitPort(listen) && advertise === undefined,
     ...entry,
     expect: mesh.expect,
     // One replica is enough on a shared database, because another node can take over a dead node's tasks there.
@@ -93,10 +99,10 @@ function checkDatabaseOnly({ join, advertise }: CreateNodeOptions<Handlers>): vo
 }
 
 /** Returns the settings for joining a mesh: either addresses and a secret, or a join token. Throws INVALID. */
-export function entrySettings(
+export function parseJoinSettings(
   written: readonly string[],
   mesh: Pick<MeshOptions, 'name' | 'secret'>,
-): EntrySettings {
+): JoinSettings {
   // An address or token from a file or a variable may end with a line break.
   const join = written.map(each => each.trim())
   const secrets = secretsOf(mesh)
@@ -121,7 +127,7 @@ function secretsOf(mesh: object): readonly string[] | undefined {
       secret,
       'a string of at least 16 characters, the same on all nodes. If the value comes from an environment variable, check that the variable is set',
     )
-  return typeof secret === 'string' ? (ofFile(secret) ?? withoutLineEnd(secret)) : secret
+  return typeof secret === 'string' ? (parseSecretFile(secret) ?? withoutLineEnd(secret)) : secret
 }
 
 /** A secret from a file or a variable may end with a line break on this node and not on others, so both forms are accepted. */
@@ -131,10 +137,10 @@ function withoutLineEnd(secret: string): readonly string[] {
 }
 
 /** Extracts the secrets if the string is the full content of a MESH_SECRET file. */
-function ofFile(text: string): readonly string[] | undefined {
+function parseSecretFile(text: string): readonly string[] | undefined {
   if (!text.startsWith('{"mesh":')) return undefined
   try {
-    return accessIn(text).secrets
+    return parseMeshAccess(text).secrets
   } catch {
     throw invalid(
       'mesh.secret',

@@ -3,13 +3,13 @@
 import { isIP } from 'node:net'
 import { LoopDelay } from '../adapters/monitoring/loop-delay.ts'
 import type { MonitorSettings } from '../adapters/monitoring/monitor.ts'
-import { dialable, type Endpoint } from '../adapters/network/addresses.ts'
-import { DATABASE_KINDS, kindOf } from '../adapters/stores/databases/kinds.ts'
+import { dialableAddresses, type Endpoint } from '../adapters/network/addresses.ts'
+import { DATABASE_KINDS, databaseKindOf } from '../adapters/stores/databases/kinds.ts'
 import { portOfSlot } from '../adapters/stores/slots.ts'
-import { PAST_RUNS_DEFAULTS, type PastRunsOptions } from '../engine/store/history/options.ts'
+import { RUN_HISTORY_DEFAULTS, type RunHistoryOptions } from '../engine/store/history/options.ts'
 import { CarillonError } from '../errors.ts'
 import { redactUrl } from '../lib/redact.ts'
-import { type HandlerLimit, handlerLimitOf } from '../model/task/limits.ts'
+import { type HandlerLimit, parseHandlerLimit } from '../model/task/limits.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { checkName } from '../model/task/options/validate.ts'
 import { parseDuration } from '../model/task/schedule/duration.ts'
@@ -37,7 +37,7 @@ export function checkedLimits(limits: NamedLimits | undefined): ReadonlyMap<stri
   return new Map(
     Object.entries(limits ?? {}).map(([name, limit]) => {
       const field = `limits["${name}"]`
-      return [checkName(name, field), handlerLimitOf(limit, field)]
+      return [checkName(name, field), parseHandlerLimit(limit, field)]
     }),
   )
 }
@@ -60,25 +60,27 @@ export function storeUrl(options: CreateNodeOptions<Handlers>): string | undefin
   if (store === undefined) {
     // An explicit undefined is probably an unset variable. Falling back to memory would silently lose tasks.
     if (Object.hasOwn(options, 'store') && dataDir === undefined)
-      throw refused(
+      throw invalidStoreError(
         `undefined. If the value comes from an environment variable, check that the variable is set. Expected ${STORES_ALLOWED}`,
       )
     return undefined
   }
-  if (typeof store !== 'string') throw refused(`of type ${typeof store}. Expected ${STORES_ALLOWED}`)
+  if (typeof store !== 'string')
+    throw invalidStoreError(`of type ${typeof store}. Expected ${STORES_ALLOWED}`)
   const url = store.trim()
   const [, scheme] = /^([a-z][a-z\d+.-]*):\/\//i.exec(url) ?? []
-  if (scheme === undefined) throw refused(`not a URL (the value is not shown). Expected ${STORES_ALLOWED}`)
-  if (kindOf(url) === undefined)
-    throw refused(`a URL with the unsupported scheme ${scheme}. Expected ${STORES_ALLOWED}`)
+  if (scheme === undefined)
+    throw invalidStoreError(`not a URL (the value is not shown). Expected ${STORES_ALLOWED}`)
+  if (databaseKindOf(url) === undefined)
+    throw invalidStoreError(`a URL with the unsupported scheme ${scheme}. Expected ${STORES_ALLOWED}`)
   if (dataDir !== undefined)
-    throw refused(
+    throw invalidStoreError(
       'set together with dataDir. A node stores its tasks in one place, so remove one of the two options',
     )
   return url
 }
 
-function refused(what: string): CarillonError {
+function invalidStoreError(what: string): CarillonError {
   return new CarillonError('INVALID', `store is ${what}.`, { field: 'store' })
 }
 
@@ -108,10 +110,12 @@ export function encryptionKeys({ encryption }: CreateNodeOptions<Handlers>): rea
  * Converts the `keep` option to run history settings. By default, failed runs are retained at least as long as other
  * runs.
  */
-export function keptRuns({ keep }: Pick<CreateNodeOptions<Handlers>, 'keep'>): Partial<PastRunsOptions> {
+export function parseRetention({
+  keep,
+}: Pick<CreateNodeOptions<Handlers>, 'keep'>): Partial<RunHistoryOptions> {
   if (keep === undefined) return {}
   const { age, failures, runs, bytes } = typeof keep === 'object' ? keep : { age: keep }
-  const { othersMs, failedMs } = PAST_RUNS_DEFAULTS
+  const { othersMs, failedMs } = RUN_HISTORY_DEFAULTS
   const field = typeof keep === 'object' ? 'keep.age' : 'keep'
   const ageMs = age === undefined ? othersMs : parseDuration(age, field)
   return {
@@ -136,7 +140,7 @@ export function monitorSettings({ monitor }: CreateNodeOptions<Handlers>): Monit
 }
 
 /** Measures how long this thread is blocked, until the node has closed. */
-export function beatFor({ userLoop }: MonitorSettings, closed: Promise<void>): void {
+export function monitorEventLoopDelay({ userLoop }: MonitorSettings, closed: Promise<void>): void {
   const loop = new LoopDelay(userLoop).start()
   const stop = (): void => loop.stop()
   closed.then(stop, stop)
@@ -165,10 +169,10 @@ export function parseAddress(text: string, field: string): Endpoint {
       text,
       `${ADDRESS_ALLOWED}. Remove the interface name (%), which a URL cannot contain`,
     )
-  const [, six, other, digits] = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/]+)):(\d{1,5})$/.exec(text) ?? []
-  const host = six ?? other
+  const [, ipv6, other, digits] = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/]+)):(\d{1,5})$/.exec(text) ?? []
+  const host = ipv6 ?? other
   const port = Number(digits)
-  if (host === undefined || port > 65_535 || (six !== undefined && isIP(six) !== 6))
+  if (host === undefined || port > 65_535 || (ipv6 !== undefined && isIP(ipv6) !== 6))
     throw invalid(field, text, ADDRESS_ALLOWED)
   return { host, port }
 }
@@ -178,8 +182,8 @@ export function checkApiUrl(http: CreateNodeOptions<Handlers>['http']): string |
   const given = typeof http === 'object' ? http.url : undefined
   if (given === undefined) return undefined
   const url = URL.parse(given)
-  const isWhole = url !== null && /^https?:$/.test(url.protocol) && `${url.origin}/` === url.href
-  if (!isWhole) throw invalid('http.url', given, API_URL_TEXT)
+  const isOrigin = url !== null && /^https?:$/.test(url.protocol) && `${url.origin}/` === url.href
+  if (!isOrigin) throw invalid('http.url', given, API_URL_TEXT)
   return url.origin
 }
 
@@ -194,6 +198,6 @@ export function urlOfSlot(given: string, slot = 1): string {
 export function apiUrls(url: string, host: string): readonly string[] {
   const { protocol, port } = new URL(url)
   const defaultPort = protocol === 'https:' ? 443 : 80
-  const endpoints = dialable({ host, port: port === '' ? defaultPort : Number(port) })
+  const endpoints = dialableAddresses({ host, port: port === '' ? defaultPort : Number(port) })
   return [...new Set([...endpoints.map(each => new URL(`${protocol}//${each}`).origin), new URL(url).origin])]
 }

@@ -6,10 +6,10 @@
 
 import { type Fields, Type } from '../lib/json-schema.ts'
 import { NODE_NAME } from '../lib/text.ts'
-import { clientOptionFor, nodeOptionFor } from '../model/task/options/hints.ts'
+import { clientOptionHint, nodeOptionHint } from '../model/task/options/hints.ts'
 import type { Duration } from '../model/task/options/options.ts'
 import {
-  checkerOf,
+  createValidator,
   DURATION,
   FLAG,
   integer,
@@ -395,7 +395,7 @@ export const TOKEN = Type.String({
   description: TOKEN_TEXT,
 })
 const PEM_FILE = Type.String({ minLength: 1, description: 'the path of a PEM file' })
-const JOINED = text(4096, `${MESH_ADDRESS_TEXT}, or local, mdns or a join token`)
+const JOIN_ENTRY = text(4096, `${MESH_ADDRESS_TEXT}, or local, mdns or a join token`)
 
 const HTTP = {
   ...{ listen: LISTEN, token: TOKEN, cert: PEM_FILE, key: PEM_FILE },
@@ -434,7 +434,7 @@ const MESH = {
 } satisfies Fields<MeshOptions>
 
 /** Options that both nodes and clients accept. */
-const WORK = {
+const WORKER_OPTIONS = {
   capture: oneOf(['console']),
   handlers: Type.Any('an object of functions by name'),
   concurrency: integer(1, 100_000),
@@ -460,7 +460,7 @@ export const NODE_SCHEMA = object(
       [DURATION, object(KEEP, 'an object')],
       "a duration like '14d', or { age, failures, runs, bytes }",
     ),
-    ...WORK,
+    ...WORKER_OPTIONS,
     durability: oneOf(['sync', 'interval']),
     // Validated in node-options.ts, whose errors do not reveal the keys.
     encryption: Type.Unknown(),
@@ -473,7 +473,7 @@ export const NODE_SCHEMA = object(
     ),
     listen: text(300, MESH_ADDRESS_TEXT),
     advertise: text(300, MESH_ADDRESS_TEXT),
-    join: Type.Array(JOINED, {
+    join: Type.Array(JOIN_ENTRY, {
       maxItems: 100,
       description: 'an array of at most 100 addresses, or an array with one join token',
     }),
@@ -490,18 +490,18 @@ export const NODE_SCHEMA = object(
 
 const CLIENT_SCHEMA = object(
   {
-    join: Type.Array(JOINED, {
+    join: Type.Array(JOIN_ENTRY, {
       minItems: 1,
       maxItems: 100,
       description: 'an array of 1 to 100 node addresses, or an array with one join token',
     }),
     mesh: object({ name: MESH.name, secret: MESH.secret }),
-    ...WORK,
+    ...WORKER_OPTIONS,
     waitMs: Type.Integer({ minimum: 1, maximum: 86_400_000, description: 'milliseconds from 1 to 86400000' }),
     signal: Type.Any('an AbortSignal'),
   } satisfies Fields<CreateClientOptions<Handlers>>,
   'an object of client options',
 )
 
-export const checkNodeShape = checkerOf(NODE_SCHEMA, nodeOptionFor)
-export const checkClientShape = checkerOf(CLIENT_SCHEMA, clientOptionFor)
+export const checkNodeShape = createValidator(NODE_SCHEMA, nodeOptionHint)
+export const checkClientShape = createValidator(CLIENT_SCHEMA, clientOptionHint)

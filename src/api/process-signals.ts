@@ -6,7 +6,7 @@
  * delivered together, and therefore count as one.
  */
 
-const SAME_MS = 100
+const DUPLICATE_SIGNAL_MS = 100
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const
 const EXIT_CODES = { SIGINT: 130, SIGTERM: 143 } as const
 
@@ -45,7 +45,7 @@ export function closeOnSignals(
       )
     } else if (signal === 'SIGHUP') return
     // SIGHUP never forces an exit, because both the shell and the kernel send it when a terminal closes.
-    else if (signal !== first.signal || now - first.at > SAME_MS) process.exit(EXIT_CODES[signal])
+    else if (signal !== first.signal || now - first.at > DUPLICATE_SIGNAL_MS) process.exit(EXIT_CODES[signal])
   }
   for (const signal of SIGNALS) process.on(signal, onSignal)
   // If a signal started the shutdown, keep the listeners so that a second signal can still force an exit.

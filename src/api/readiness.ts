@@ -12,43 +12,43 @@
 
 import { CarillonError, isCarillonError } from '../errors.ts'
 import { waitUntil } from '../lib/try-again.ts'
-import type { CallAnswers } from '../model/wire/calls.ts'
+import type { CallResponses } from '../model/wire/calls.ts'
 import { unsupportedVersionText } from '../model/wire/capabilities.ts'
 import type { Clock } from '../ports/clock.ts'
 
-interface ReadyWaitOptions {
+interface ReadinessGateOptions {
   /** True for a standalone node, which has no mesh to wait for. */
   readonly isOpen: boolean
   /** Maximum number of queued tasks and calls. */
-  readonly heldMax: number
+  readonly queuedMax: number
 }
 
 /** Long-polls the engine, which responds when the mesh is ready or after `waitMs`. */
-type AskReadiness = (waitMs: number) => Promise<CallAnswers['ready']>
+type ReadinessQuery = (waitMs: number) => Promise<CallResponses['ready']>
 
-interface Held {
+interface QueuedCall {
   readonly count: number
-  readonly go: () => void
-  readonly refuse: (error: CarillonError) => void
+  readonly send: () => void
+  readonly reject: (error: CarillonError) => void
 }
 
 /** The duration of each long poll, and therefore the maximum age of `notReadyReason`. */
-const ASK_MS = 500
+const LONG_POLL_MS = 500
 
-export class ReadyWait {
-  readonly #ask: AskReadiness
-  readonly #options: ReadyWaitOptions
-  readonly #held = new Set<Held>()
+export class ReadinessGate {
+  readonly #query: ReadinessQuery
+  readonly #options: ReadinessGateOptions
+  readonly #queue = new Set<QueuedCall>()
   #count = 0
   #isOpen: boolean
   #isWatching = false
   /** The in-flight readiness query, shared by all waiting calls. */
-  #question: Promise<CallAnswers['ready']> | undefined
+  #pendingQuery: Promise<CallResponses['ready']> | undefined
   #stopped: CarillonError | undefined
-  #missing: string | null = null
+  #notReadyReason: string | null = null
 
-  constructor(ask: AskReadiness, options: ReadyWaitOptions) {
-    this.#ask = ask
+  constructor(query: ReadinessQuery, options: ReadinessGateOptions) {
+    this.#query = query
     this.#options = options
     this.#isOpen = options.isOpen
   }
@@ -58,35 +58,36 @@ export class ReadyWait {
   }
 
   /** Starts polling for readiness, even if no call is queued yet. Call this once. */
-  look(): void {
+  start(): void {
     void this.#watch()
   }
 
   /** Calls `act` now if the gate is open, and otherwise queues it. `count` is the number of tasks in the call. */
-  pass<T>(act: () => Promise<T>, count: number, signal: AbortSignal | undefined): Promise<T> {
+  runWhenReady<T>(act: () => Promise<T>, count: number, signal: AbortSignal | undefined): Promise<T> {
     // After a stop or an abort, `act` rejects with the appropriate error itself.
     if (this.#isOpen || this.#stopped !== undefined || signal?.aborted === true) return act()
-    if (this.#count + count > this.#options.heldMax) return Promise.reject(this.#tooMany())
+    if (this.#count + count > this.#options.queuedMax) return Promise.reject(this.#tooMany())
     return new Promise<T>((resolve, reject) => {
-      const leave = (): void => {
-        this.#held.delete(held)
+      const dequeue = (): void => {
+        this.#queue.delete(queued)
         this.#count -= count
         signal?.removeEventListener('abort', abort)
       }
-      const held: Held = {
+      const queued: QueuedCall = {
         count,
-        go: () => {
-          leave()
+        send: () => {
+          dequeue()
           act().then(resolve, reject)
         },
-        refuse: error => {
-          leave()
+        reject: error => {
+          dequeue()
           reject(error)
         },
       }
-      const abort = (): void => held.refuse(givenUp(signal as AbortSignal, this.#missing))
+      const abort = (): void =>
+        queued.reject(abortedWhileWaiting(signal as AbortSignal, this.#notReadyReason))
       signal?.addEventListener('abort', abort, { once: true })
-      this.#held.add(held)
+      this.#queue.add(queued)
       this.#count += count
       void this.#watch()
     })
@@ -99,15 +100,15 @@ export class ReadyWait {
   async ready(signal: AbortSignal | undefined): Promise<void> {
     const aborted = Promise.withResolvers<never>()
     aborted.promise.catch(() => undefined)
-    const abort = (): void => aborted.reject(givenUp(signal as AbortSignal, this.#missing))
-    if (signal?.aborted === true) throw givenUp(signal, this.#missing)
+    const abort = (): void => aborted.reject(abortedWhileWaiting(signal as AbortSignal, this.#notReadyReason))
+    if (signal?.aborted === true) throw abortedWhileWaiting(signal, this.#notReadyReason)
     signal?.addEventListener('abort', abort, { once: true })
     try {
       // The first query does not wait, so that even an early abort can report why the mesh is not ready.
-      for (let waitMs = 0; ; waitMs = ASK_MS) {
-        const answer = await Promise.race([this.#asked(waitMs), aborted.promise])
-        if (answer.ready) return
-        if (answer.isShutOut) throw rejected(answer.missing)
+      for (let waitMs = 0; ; waitMs = LONG_POLL_MS) {
+        const response = await Promise.race([this.#sharedPoll(waitMs), aborted.promise])
+        if (response.ready) return
+        if (response.isShutOut) throw joinRejectedError(response.missing)
       }
     } finally {
       signal?.removeEventListener('abort', abort)
@@ -115,13 +116,13 @@ export class ReadyWait {
   }
 
   /** Why the mesh is not ready, according to the last response. */
-  get missing(): string {
-    return this.#missing ?? 'no node has answered yet'
+  get notReadyReason(): string {
+    return this.#notReadyReason ?? 'no node has answered yet'
   }
 
   /** Resolves when the queue is empty or after `ms`. Returns undefined if the queue is already empty. */
-  passed(clock: Pick<Clock, 'monotonic' | 'setTimer'>, ms: number): Promise<unknown> | undefined {
-    const isOver = (): boolean => this.#held.size === 0
+  whenQueueEmpty(clock: Pick<Clock, 'monotonic' | 'setTimer'>, ms: number): Promise<unknown> | undefined {
+    const isOver = (): boolean => this.#queue.size === 0
     return isOver() ? undefined : waitUntil(clock, isOver, { pauseMs: 20, forMs: ms })
   }
 
@@ -129,7 +130,7 @@ export class ReadyWait {
   stop(error: CarillonError): void {
     if (this.#stopped !== undefined) return
     this.#stopped = error
-    for (const held of [...this.#held]) held.refuse(error)
+    for (const queued of [...this.#queue]) queued.reject(error)
   }
 
   /** Polls until the mesh is ready. If every other node rejects this node, polling stops until the next call. */
@@ -137,61 +138,61 @@ export class ReadyWait {
     if (this.#isWatching || this.#isOpen) return
     this.#isWatching = true
     try {
-      for (let waitMs = 0; !this.#isOpen && this.#stopped === undefined; waitMs = ASK_MS) {
-        const { isShutOut, missing } = await this.#asked(waitMs)
+      for (let waitMs = 0; !this.#isOpen && this.#stopped === undefined; waitMs = LONG_POLL_MS) {
+        const { isShutOut, missing: notReadyReason } = await this.#sharedPoll(waitMs)
         if (!isShutOut) continue
-        for (const held of [...this.#held]) held.refuse(rejected(missing))
+        for (const queued of [...this.#queue]) queued.reject(joinRejectedError(notReadyReason))
         break
       }
     } catch (error) {
       // Reject the queued calls with the error that stopped the engine.
       const why = isCarillonError(error) ? error : new CarillonError('ENGINE_STOPPED', String(error))
-      for (const held of [...this.#held]) held.refuse(why)
+      for (const queued of [...this.#queue]) queued.reject(why)
     } finally {
       this.#isWatching = false
     }
   }
 
-  #asked(waitMs: number): Promise<CallAnswers['ready']> {
-    this.#question ??= this.#answered(waitMs).finally(() => {
-      this.#question = undefined
+  #sharedPoll(waitMs: number): Promise<CallResponses['ready']> {
+    this.#pendingQuery ??= this.#poll(waitMs).finally(() => {
+      this.#pendingQuery = undefined
     })
-    return this.#question
+    return this.#pendingQuery
   }
 
-  async #answered(waitMs: number): Promise<CallAnswers['ready']> {
-    let answer: CallAnswers['ready']
+  async #poll(waitMs: number): Promise<CallResponses['ready']> {
+    let response: CallResponses['ready']
     try {
-      answer = await this.#ask(waitMs)
+      response = await this.#query(waitMs)
     } catch (error) {
       // A client that is temporarily disconnected keeps waiting.
       if (isCarillonError(error, 'NOT_CONNECTED'))
-        answer = { ready: false, missing: error.message, isShutOut: false }
+        response = { ready: false, missing: error.message, isShutOut: false }
       else if (isCarillonError(error, 'INVALID') && error.field === 'method')
         throw new CarillonError('OTHER_VERSION', `${unsupportedVersionText('The connected node')}.`)
       else throw error
     }
-    this.#missing = answer.missing
-    if (answer.ready) this.#open()
-    return answer
+    this.#notReadyReason = response.missing
+    if (response.ready) this.#open()
+    return response
   }
 
   #open(): void {
     if (this.#isOpen) return
     // Send the queued calls in order before any new call can overtake them.
-    for (const held of [...this.#held]) held.go()
+    for (const queued of [...this.#queue]) queued.send()
     this.#isOpen = true
   }
 
   #tooMany(): CarillonError {
     return new CarillonError(
       'TOO_MANY',
-      `Too many requests are queued until the mesh is ready (${this.#count} queued, limit ${this.#options.heldMax}). Await ready() first. The mesh is not ready: ${this.missing}`,
+      `Too many requests are queued until the mesh is ready (${this.#count} queued, limit ${this.#options.queuedMax}). Await ready() first. The mesh is not ready: ${this.notReadyReason}`,
     )
   }
 }
 
-function givenUp(signal: AbortSignal, missing: string | null): CarillonError {
+function abortedWhileWaiting(signal: AbortSignal, missing: string | null): CarillonError {
   const why = missing === null ? '' : `: ${missing}`
   return new CarillonError(
     'ABORTED',
@@ -200,7 +201,7 @@ function givenUp(signal: AbortSignal, missing: string | null): CarillonError {
   )
 }
 
-function rejected(missing: string | null): CarillonError {
+function joinRejectedError(missing: string | null): CarillonError {
   return new CarillonError(
     'NOT_OWNER',
     `The call had no effect, because this node could not join the mesh: ${missing}`,

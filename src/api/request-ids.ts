@@ -11,10 +11,10 @@ import { createHash } from 'node:crypto'
 import { type CarillonError, isCarillonError } from '../errors.ts'
 import { CALLER_BYTES, type DefinitionInput } from '../model/task/definition.ts'
 import { hashText } from '../model/task/derived-ids.ts'
-import { idAt, placeOfId } from '../model/task/ids.ts'
+import { findIdInSlot, hashSlotOfId } from '../model/task/ids.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import type { ChangeRequest } from '../model/wire/calls.ts'
-import { optionsOf } from './call-options.ts'
+import { checkedCallOptions } from './call-options.ts'
 import type { ChangeOptions } from './types.ts'
 
 /** The request to send for a call. */
@@ -35,12 +35,12 @@ interface SentRequest extends PreparedRequest {
 }
 
 /** How long a retry reuses the original request ID. This is the engine's one-minute window minus time for delivery. */
-const SAME_MS = 40_000
+const REUSE_REQUEST_MS = 40_000
 /** How long a repeated call is treated as a retry and keeps the original due time. */
-const REPEATED_MS = 15 * 60_000
-const OPEN_MAX = 10_000
+const RETRY_WINDOW_MS = 15 * 60_000
+const UNRESOLVED_MAX = 10_000
 
-const UNKNOWN: ReadonlySet<string> = new Set([
+const UNKNOWN_OUTCOME_CODES: ReadonlySet<string> = new Set([
   'NOT_DURABLE',
   'NOT_CONNECTED',
   'STORE_FULL',
@@ -48,55 +48,55 @@ const UNKNOWN: ReadonlySet<string> = new Set([
   'ABORTED',
 ])
 
-export class Repeats {
+export class RetryDeduplicator {
   /** The latest request for each user-supplied task ID. Calls with generated IDs cannot be repeated. */
   readonly #sent = new Map<string, SentRequest>()
   /** Requests whose outcome the caller may not know, by task ID. */
-  readonly #open = new Map<string, SentRequest>()
+  readonly #unresolved = new Map<string, SentRequest>()
   /** Other non-idempotent writes with an unknown outcome, keyed by their method and arguments. */
-  readonly #changes = new Map<string, ChangeRequest>()
+  readonly #unresolvedWrites = new Map<string, ChangeRequest>()
 
   /** Returns the request to send, which is the earlier request if this call retries it. */
-  of(input: DefinitionInput): PreparedRequest {
+  prepare(input: DefinitionInput): PreparedRequest {
     const { schedule, madeAt } = input
     const delayMs = schedule.kind === 'at' ? schedule.at - madeAt : Number.NaN
-    const before = this.#open.get(input.id)
+    const before = this.#unresolved.get(input.id)
     if (
       before === undefined ||
-      madeAt - before.input.madeAt > REPEATED_MS ||
+      madeAt - before.input.madeAt > RETRY_WINDOW_MS ||
       !isSameTime(before, input, delayMs)
     )
       return { input, n: undefined, delayMs }
-    if (madeAt - before.input.madeAt <= SAME_MS && isSame(before.input, input)) return before
+    if (madeAt - before.input.madeAt <= REUSE_REQUEST_MS && isSame(before.input, input)) return before
     return { input: { ...input, schedule: before.input.schedule }, n: undefined, delayMs: before.delayMs }
   }
 
-  sent({ input, delayMs }: PreparedRequest, n: number): void {
-    const before = this.#open.get(input.id)
-    const isAgain = before?.n === n
-    const entry = { input, n, delayMs, isWritten: isAgain && before.isWritten, isAwaited: true }
+  recordSent({ input, delayMs }: PreparedRequest, n: number): void {
+    const before = this.#unresolved.get(input.id)
+    const isRetry = before?.n === n
+    const entry = { input, n, delayMs, isWritten: isRetry && before.isWritten, isAwaited: true }
     this.#sent.set(input.id, entry)
     // Keep the retry unresolved, so that engines remember its request number until it gets a response.
-    if (isAgain) this.#open.set(input.id, entry)
-    else this.#open.delete(input.id)
+    if (isRetry) this.#unresolved.set(input.id, entry)
+    else this.#unresolved.delete(input.id)
   }
 
   /** Records that the caller aborted the call and will not see the response. */
-  givenUp(id: string): void {
+  recordAborted(id: string): void {
     const entry = this.#sent.get(id)
     if (entry === undefined) return
     entry.isAwaited = false
-    this.#keep(entry)
+    this.#markUnresolved(entry)
   }
 
   /** Records a response. Returns true if an earlier try of this request had already created the task. */
-  answered(id: string, n: number, answer: unknown): boolean {
+  recordResponse(id: string, n: number, answer: unknown): boolean {
     const entry = this.#sent.get(id)
     if (entry?.n !== n) return false
     const { isWritten } = entry
-    if (isOutcomeUnknown(answer, this.#open.has(id))) {
+    if (isOutcomeUnknown(answer, this.#unresolved.has(id))) {
       entry.isWritten ||= answer.code === 'NOT_DURABLE'
-      this.#keep(entry)
+      this.#markUnresolved(entry)
     } else if (entry.isAwaited || isCarillonError(answer)) this.forget(id)
     return isWritten && !isCarillonError(answer)
   }
@@ -104,54 +104,57 @@ export class Repeats {
   /** Treats the next call for this task as new, because the task was cancelled or the outcome is known. */
   forget(id: string): void {
     this.#sent.delete(id)
-    this.#open.delete(id)
+    this.#unresolved.delete(id)
   }
 
   /** Returns the request ID of a recent identical write whose outcome is unknown. */
-  change(what: string, now: number): ChangeRequest | undefined {
-    const stamp = this.#changes.get(what)
-    return stamp !== undefined && now - stamp.madeAt <= SAME_MS ? stamp : undefined
+  findUnresolvedWrite(fingerprint: string, now: number): ChangeRequest | undefined {
+    const stamp = this.#unresolvedWrites.get(fingerprint)
+    return stamp !== undefined && now - stamp.madeAt <= REUSE_REQUEST_MS ? stamp : undefined
   }
 
-  changed(what: string, stamp: ChangeRequest, error?: unknown): void {
-    const isRetry = this.#changes.get(what)?.n === stamp.n
-    this.#changes.delete(what)
+  recordWriteOutcome(fingerprint: string, stamp: ChangeRequest, error?: unknown): void {
+    const isRetry = this.#unresolvedWrites.get(fingerprint)?.n === stamp.n
+    this.#unresolvedWrites.delete(fingerprint)
     if (!isOutcomeUnknown(error, isRetry)) return
-    this.#changes.set(what, stamp)
-    bound(this.#changes)
+    this.#unresolvedWrites.set(fingerprint, stamp)
+    evictOldest(this.#unresolvedWrites)
   }
 
   /** Returns the lowest request number that this caller may resend. Engines may discard lower numbers. */
   acknowledgedBelow(caller: string, now: number): number {
     let least = Number.POSITIVE_INFINITY
-    for (const { input, n } of this.#open.values()) {
+    for (const { input, n } of this.#unresolved.values()) {
       const age = now - input.madeAt
-      if (age <= SAME_MS) least = Math.min(least, n)
-      else if (age > REPEATED_MS) this.forget(input.id)
+      if (age <= REUSE_REQUEST_MS) least = Math.min(least, n)
+      else if (age > RETRY_WINDOW_MS) this.forget(input.id)
     }
-    for (const [what, { caller: by, n, madeAt }] of this.#changes) {
-      if (now - madeAt > SAME_MS) this.#changes.delete(what)
+    for (const [fingerprint, { caller: by, n, madeAt }] of this.#unresolvedWrites) {
+      if (now - madeAt > REUSE_REQUEST_MS) this.#unresolvedWrites.delete(fingerprint)
       else if (by === caller) least = Math.min(least, n)
     }
     return least
   }
 
-  #keep(entry: SentRequest): void {
-    this.#open.set(entry.input.id, entry)
-    for (const id of bound(this.#open)) this.#sent.delete(id)
+  #markUnresolved(entry: SentRequest): void {
+    this.#unresolved.set(entry.input.id, entry)
+    for (const id of evictOldest(this.#unresolved)) this.#sent.delete(id)
   }
 }
 
 /** A retry that no node has accepted says nothing about the outcome of the first call. */
 function isOutcomeUnknown(answer: unknown, isRetry: boolean): answer is CarillonError {
-  return isCarillonError(answer) && (UNKNOWN.has(answer.code) || (isRetry && answer.code === 'NOT_OWNER'))
+  return (
+    isCarillonError(answer) &&
+    (UNKNOWN_OUTCOME_CODES.has(answer.code) || (isRetry && answer.code === 'NOT_OWNER'))
+  )
 }
 
 /** Drops the oldest entries beyond the limit, and returns their ids. */
-function bound(map: Map<string, unknown>): string[] {
+function evictOldest(map: Map<string, unknown>): string[] {
   const dropped: string[] = []
   for (const id of map.keys()) {
-    if (map.size <= OPEN_MAX) break
+    if (map.size <= UNRESOLVED_MAX) break
     map.delete(id)
     dropped.push(id)
   }
@@ -179,22 +182,22 @@ function isSame(before: DefinitionInput, input: DefinitionInput): boolean {
 // The method and task IDs are hashed into the request ID, so calls about different tasks never collide.
 
 /** Only characters that an HTTP header can carry. */
-const PATTERN = /^[\x20-\x7e]{1,255}$/
+const REQUEST_ID_PATTERN = /^[\x20-\x7e]{1,255}$/
 
 export function checkRequestId(requestId: unknown): void {
-  if (typeof requestId === 'string' && PATTERN.test(requestId)) return
+  if (typeof requestId === 'string' && REQUEST_ID_PATTERN.test(requestId)) return
   throw invalid('requestId', requestId, '1 to 255 printable ASCII characters')
 }
 
 /** Validates the options of a call that changes a task. Throws INVALID. */
-export function changeOf(options: ChangeOptions | undefined): ChangeOptions {
-  const call = optionsOf(options, ['signal', 'requestId'])
+export function checkedChangeOptions(options: ChangeOptions | undefined): ChangeOptions {
+  const call = checkedCallOptions(options, ['signal', 'requestId'])
   if (call.requestId !== undefined) checkRequestId(call.requestId)
   return call
 }
 
 /** Derives the `caller` part of the engine's request ID (caller, n). `n` is the task's index within the call. */
-export function requestOf(requestId: string, method: string, ids: readonly string[]): Uint8Array {
+export function hashRequestId(requestId: string, method: string, ids: readonly string[]): Uint8Array {
   const text = [requestId, method, ...ids].join('\0')
   return createHash('sha256').update(text).digest().subarray(0, CALLER_BYTES)
 }
@@ -204,14 +207,19 @@ function idOf(parts: readonly (string | number)[]): string {
 }
 
 /** Replaces generated task IDs with IDs derived from `requestId`, so that a repeated call produces the same IDs. */
-export function withIdsOf(requestId: string, inputs: readonly DefinitionInput[]): readonly DefinitionInput[] {
+export function withDeterministicIds(
+  requestId: string,
+  inputs: readonly DefinitionInput[],
+): readonly DefinitionInput[] {
   return inputs.map((input, i) => {
     if (!input.isGenerated) return input
     const parts = [requestId, input.name, i]
     const first = idOf(parts)
     // An `inOrder` task must stay in the same range as the other tasks of its FIFO queue.
     const isInOrder = input.policyText.includes('"inOrder":true')
-    const id = isInOrder ? idAt(placeOfId(input.id), n => (n === 0 ? first : idOf([...parts, n]))) : first
+    const id = isInOrder
+      ? findIdInSlot(hashSlotOfId(input.id), n => (n === 0 ? first : idOf([...parts, n])))
+      : first
     return { ...input, id, isGenerated: false, ifAbsent: true }
   })
 }

@@ -2,23 +2,29 @@
 
 import { CarillonError } from '../errors.ts'
 import { parseRunId } from '../model/task/ids.ts'
-import { exportedTask } from '../model/task/options/export.ts'
+import { toExportedTask } from '../model/task/options/export.ts'
 import type { TaskOptions } from '../model/task/options/options.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { checkId } from '../model/task/options/validate.ts'
-import { optionsOf } from './call-options.ts'
+import { checkedCallOptions } from './call-options.ts'
 import type { CallSender } from './call-sender.ts'
-import { type ClientCalls, valueText } from './client-calls.ts'
+import { type ClientCalls, serializeValue } from './client-calls.ts'
 import type { RetryChange, RetryPlan, RetryRunOptions } from './contracts/common-calls.ts'
-import { changedPayload, ignoresStepChanges, isChange, retryPlanOf, runToRetry } from './contracts/retry.ts'
-import type { PlacedHandlers } from './handlers/placed-handlers.ts'
+import {
+  changedPayload,
+  changesPayload,
+  ignoresStepChanges,
+  retryPlanOf,
+  runToRetry,
+} from './contracts/retry.ts'
+import type { HandlerRegistry } from './handlers/placed-handlers.ts'
 import type { Scheduling } from './schedule.ts'
 import type { ChangeOptions } from './types.ts'
 
 interface RetryParts {
   readonly client: Pick<ClientCalls, 'task' | 'runs'> & { readonly scheduleEach: Scheduling['each'] }
   readonly sender: CallSender
-  readonly handlers: PlacedHandlers
+  readonly handlers: HandlerRegistry
 }
 
 const RETRY_OPTIONS = [
@@ -38,7 +44,7 @@ export async function retryRun(
   options?: RetryRunOptions & { readonly dryRun?: boolean },
 ): Promise<string | RetryPlan> {
   const { client, sender } = parts
-  const { payload, merge, from, ignoreStepChanges, asItIs, dryRun, ...call } = optionsOf(
+  const { payload, merge, from, ignoreStepChanges, asItIs, dryRun, ...call } = checkedCallOptions(
     options,
     RETRY_OPTIONS,
   )
@@ -50,7 +56,7 @@ export async function retryRun(
   // The wire format keeps the old name, which nodes of earlier versions understand.
   const ignores = ignoresStepChanges({ ignoreStepChanges, asItIs })
   const steps = from !== undefined || ignores === true ? { from, asItIs: ignores } : undefined
-  if (isChange({ payload, merge })) return retryWithPayload(parts, id, { payload, merge }, steps, call)
+  if (changesPayload({ payload, merge })) return retryWithPayload(parts, id, { payload, merge }, steps, call)
   return (await sender.change('retry', { id, ...steps }, call)).run
 }
 
@@ -75,16 +81,16 @@ async function retryWithPayload(
   const changed = changedPayload(task, change)
   const last = await runToRetry(client, id, call)
   // An at-most-once run is never resumed. Its task gets a new run instead.
-  const hasDone =
+  const hasCompletedSteps =
     last.steps?.some(({ state }) => state === 'completed') === true &&
     task.policy.guarantee !== 'at-most-once'
-  if (hasDone || last.held !== undefined || steps?.from !== undefined) {
-    const payload = valueText(changed)
+  if (hasCompletedSteps || last.held !== undefined || steps?.from !== undefined) {
+    const payload = serializeValue(changed)
     handlers.checkPayload({ name: task.name, payload }, '')
     return (await sender.change('retry', { id, payload, ...steps }, call)).run
   }
   // Remove `keyTtl`, because key deduplication would leave the existing task unchanged.
-  const { at: _, keyTtl: _ttl, ...same } = exportedTask(task)
+  const { at: _, keyTtl: _ttl, ...same } = toExportedTask(task)
   const [answer] = await client.scheduleEach([{ ...same, payload: changed } as TaskOptions], call)
   if (answer instanceof Error) throw answer
   // If the new run does not exist yet, return the task ID, which callers can use in the same way.

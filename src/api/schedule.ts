@@ -4,7 +4,7 @@
  */
 
 import type { TaskOrder } from '../engine/requests/call-order.ts'
-import { CarillonError, isCarillonError, located } from '../errors.ts'
+import { CarillonError, isCarillonError, withCallerStack } from '../errors.ts'
 import { inParallel } from '../lib/in-parallel.ts'
 import { nodeText } from '../lib/text.ts'
 import { backoffMs, sleep } from '../lib/try-again.ts'
@@ -13,47 +13,47 @@ import { isExported } from '../model/task/options/export.ts'
 import type { CommandOptions, TaskOptions } from '../model/task/options/options.ts'
 import { invalid } from '../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../model/task/options/validate.ts'
-import { labelled, type Origin } from '../model/task/policy-text.ts'
-import { isPast, recurrenceOf } from '../model/task/schedule/recurrence.ts'
-import { isAhead, type StatusView, type TaskView } from '../model/task/views.ts'
+import { type Origin, queueNameOf } from '../model/task/policy-text.ts'
+import { hasScheduleEnded, recurrenceOf } from '../model/task/schedule/recurrence.ts'
+import { hasPendingRuns, type StatusView, type TaskView } from '../model/task/views.ts'
 import type { Clock } from '../ports/clock.ts'
-import { optionsOf } from './call-options.ts'
-import type { EngineCalls, ScheduleAnswer, ScheduleAnswers } from './calls.ts'
+import { checkedCallOptions } from './call-options.ts'
+import type { EngineCalls, ScheduleOutcome, ScheduleOutcomes } from './calls.ts'
 import type { ScheduledBody } from './contracts/common-calls.ts'
-import type { PlacedHandlers } from './handlers/placed-handlers.ts'
-import { endError } from './handlers/run-errors.ts'
+import type { HandlerRegistry } from './handlers/placed-handlers.ts'
+import { runOutcomeError } from './handlers/run-errors.ts'
 import { tracing } from './handlers/tracing.ts'
-import type { ReadyWait } from './readiness.ts'
-import { changeOf, checkRequestId, requestOf, withIdsOf } from './request-ids.ts'
-import { type Imported, type ImportParts, importEach, importedTask } from './scheduling/imports.ts'
-import { hasAutoJitter, type QuietMinutes } from './scheduling/quiet-minutes.ts'
-import { hasWhen, type WhenCalls } from './scheduling/when.ts'
+import type { ReadinessGate } from './readiness.ts'
+import { checkedChangeOptions, checkRequestId, hashRequestId, withDeterministicIds } from './request-ids.ts'
+import { type ImportedTask, type ImportParts, importEach, importedTask } from './scheduling/imports.ts'
+import { type AutoJitterPlanner, hasAutoJitter } from './scheduling/quiet-minutes.ts'
+import { type DependencyScheduler, hasWhen } from './scheduling/when.ts'
 import type { CallOptions, ChangeOptions, ScheduleOptions, Task } from './types.ts'
 import type { WorkerClock } from './workers/worker.ts'
 
 interface SchedulingParts {
   readonly engineCalls: EngineCalls
-  readonly readyWait: ReadyWait
+  readonly readinessGate: ReadinessGate
   readonly clock: WorkerClock
   readonly defaults: TaskDefaults
-  readonly handlers: PlacedHandlers
-  readonly when: WhenCalls
-  readonly quietMinutes: QuietMinutes
+  readonly handlers: HandlerRegistry
+  readonly when: DependencyScheduler
+  readonly quietMinutes: AutoJitterPlanner
   readonly order: TaskOrder
   task(id: string, options: CallOptions): Promise<TaskView | null>
   status(options: CallOptions): Promise<StatusView>
 }
 
-const SCHEDULE = ['signal', 'requestId', 'whenFull'] as const
+const SCHEDULE_OPTIONS = ['signal', 'requestId', 'whenFull'] as const
 /** The default `startWithin` of a broadcast task, whose target process may exit before running it. */
 const BROADCAST_WITHIN = '1m'
 /** Each status query waits half a second for an unresponsive node. */
-const BROADCAST_ASKS_MAX = 10
+const STATUS_ATTEMPTS_MAX = 10
 
 export class Scheduling {
   readonly #parts: SchedulingParts
   /** Called for each recurring task that is scheduled without an explicit ID. */
-  onUnnamed: ((task: DefinitionInput) => void) | undefined
+  onRecurringWithoutId: ((task: DefinitionInput) => void) | undefined
 
   constructor(parts: SchedulingParts) {
     this.#parts = parts
@@ -68,7 +68,7 @@ export class Scheduling {
     const what = Array.isArray(tasks)
       ? `${tasks.length} tasks`
       : String((tasks as TaskOptions)?.name ?? 'command')
-    return spans.scheduling(what, () => this.#schedule(tasks, options))
+    return spans.traceSchedule(what, () => this.#schedule(tasks, options))
   }
 
   #schedule(
@@ -78,7 +78,7 @@ export class Scheduling {
     try {
       // For schedule('mail', data, options), as in other libraries, skip the options so that the error names the first
       // argument.
-      const call = typeof tasks === 'object' ? scheduleOf(options) : {}
+      const call = typeof tasks === 'object' ? checkedScheduleOptions(options) : {}
       if (Array.isArray(tasks)) return this.#scheduleAll(tasks as readonly TaskOptions[], call)
       return this.#scheduleOne(tasks as TaskOptions, call)
     } catch (error) {
@@ -87,7 +87,7 @@ export class Scheduling {
   }
 
   async broadcast(task: TaskOptions, options?: ChangeOptions): Promise<Task<never>[]> {
-    const { signal, requestId } = changeOf(options)
+    const { signal, requestId } = checkedChangeOptions(options)
     const named = (['id', 'key'] as const).find(field => task?.[field] !== undefined)
     if (named !== undefined)
       throw invalid(
@@ -97,17 +97,17 @@ export class Scheduling {
       )
     // Validate the task even if no process has the handler.
     this.#define([task], {}, () => '')
-    await this.#parts.readyWait.ready(signal)
-    const { processes = [], handlers } = await this.#statusOfAll(signal)
-    const wanted = labelled(task.name, task.label)
-    const there = processes.filter(each => each.handlers.includes(wanted))
-    if (there.length === 0 && handlers.includes(task.name))
+    await this.#parts.readinessGate.ready(signal)
+    const { processes = [], handlers } = await this.#completeStatus(signal)
+    const wanted = queueNameOf(task.name, task.label)
+    const targets = processes.filter(each => each.handlers.includes(wanted))
+    if (targets.length === 0 && handlers.includes(task.name))
       throw invalid(
         'name',
         task.name,
         'a handler that accepts broadcasts. Register the handler with broadcast: true',
       )
-    const each = there.map(({ label }) =>
+    const each = targets.map(({ label }) =>
       this.#scheduleOne(
         { ...task, label, startWithin: task.startWithin ?? BROADCAST_WITHIN },
         { signal, requestId: requestId && `${requestId} ${label}` },
@@ -118,12 +118,12 @@ export class Scheduling {
   }
 
   /** Returns a status that includes a report from every live node, retrying while a node is too busy to respond. */
-  async #statusOfAll(signal: AbortSignal | undefined): Promise<StatusView> {
+  async #completeStatus(signal: AbortSignal | undefined): Promise<StatusView> {
     for (let asked = 1; ; asked++) {
       const status = await this.#parts.status({ signal })
       const silent = status.mesh?.stores.find(({ state, told }) => state === 'live' && told === undefined)
       if (silent === undefined) return status
-      if (asked === BROADCAST_ASKS_MAX)
+      if (asked === STATUS_ATTEMPTS_MAX)
         throw new CarillonError(
           'CONFLICT',
           `Cannot broadcast, because node ${nodeText(silent)} has not reported its handlers. Try again.`,
@@ -140,7 +140,7 @@ export class Scheduling {
     options?: ChangeOptions,
     origin?: Origin,
   ): Promise<ReadonlyArray<ScheduledBody | CarillonError>> {
-    const call = changeOf(options)
+    const call = checkedChangeOptions(options)
     if (list.some(isExported)) return this.#import(list, call, origin)
     const defined = this.#define(list, call, i => (list.length === 1 ? '' : `[${i}]`))
     return this.#sendEach(defined, call, origin)
@@ -152,7 +152,7 @@ export class Scheduling {
     call: ChangeOptions,
     origin: Origin | undefined,
   ): Promise<ReadonlyArray<ScheduledBody | CarillonError>> {
-    const { defaults, readyWait, engineCalls, when } = this.#parts
+    const { defaults, readinessGate: readyWait, engineCalls, when } = this.#parts
     const imported = list.flatMap((task, i) =>
       isExported(task) ? [importedTask(task, defaults, list.length === 1 ? '' : `[${i}]`)] : [],
     )
@@ -170,7 +170,7 @@ export class Scheduling {
     const restored: Array<ScheduledBody | CarillonError> = []
     const restore = async (indices: readonly number[]): Promise<void> => {
       const answers = await importEach(
-        indices.map(i => imported[i] as Imported),
+        indices.map(i => imported[i] as ImportedTask),
         parts,
         call.signal,
       )
@@ -187,12 +187,14 @@ export class Scheduling {
     defined: readonly DefinitionInput[],
     call: ChangeOptions,
     origin: Origin | undefined,
-    hasTurn = false,
+    skipsQueue = false,
   ): Promise<ReadonlyArray<ScheduledBody | CarillonError>> {
     if (defined.length === 0) return []
     const inputs = origin === undefined ? defined : await this.#withOrigin(defined, origin, call.signal)
-    const { answers, copies } = await (hasTurn ? this.#sendPlaced(inputs, call) : this.#send(inputs, call))
-    const ended = answers && (await this.#endedOf(inputs, answers, call.signal))
+    const { answers, copies } = await (skipsQueue
+      ? this.#sendWithJitter(inputs, call)
+      : this.#send(inputs, call))
+    const ended = answers && (await this.#findFinished(inputs, answers, call.signal))
     return inputs.map(({ id, name }, i) => {
       const answer = answers?.[i] ?? 'created'
       if (ended?.has(i) === true) return { id, name, status: 'exists', copies, ended: true }
@@ -200,28 +202,31 @@ export class Scheduling {
     })
   }
 
-  #send(inputs: readonly DefinitionInput[], call: ScheduleOptions): Promise<ScheduleAnswers> {
+  #send(inputs: readonly DefinitionInput[], call: ScheduleOptions): Promise<ScheduleOutcomes> {
     if (inputs.some(hasWhen)) return this.#sendWithWhen(inputs, call)
     const { order } = this.#parts
-    if (!inputs.some(hasAutoJitter) && !order.holds(inputs)) return this.#sendNow(inputs, call)
-    return Promise.resolve(order.change(inputs, () => this.#sendPlaced(inputs, call)))
+    if (!inputs.some(hasAutoJitter) && !order.hasPendingChange(inputs)) return this.#sendNow(inputs, call)
+    return Promise.resolve(order.change(inputs, () => this.#sendWithJitter(inputs, call)))
   }
 
   /** Assigns automatic jitter and sends the tasks. That can be slow, so the request timestamps are refreshed. */
-  async #sendPlaced(inputs: readonly DefinitionInput[], call: ScheduleOptions): Promise<ScheduleAnswers> {
-    const placed = await this.#parts.quietMinutes.place(inputs, call.signal)
+  async #sendWithJitter(
+    inputs: readonly DefinitionInput[],
+    call: ScheduleOptions,
+  ): Promise<ScheduleOutcomes> {
+    const placed = await this.#parts.quietMinutes.assignJitter(inputs, call.signal)
     const madeAt = this.#parts.defaults.now()
     return this.#sendNow(
-      placed.map(input => madeThen(input, madeAt)),
+      placed.map(input => withTimestamp(input, madeAt)),
       call,
     )
   }
 
-  async #sendWithWhen(inputs: readonly DefinitionInput[], call: ScheduleOptions): Promise<ScheduleAnswers> {
-    const answers: ScheduleAnswer[] = []
+  async #sendWithWhen(inputs: readonly DefinitionInput[], call: ScheduleOptions): Promise<ScheduleOutcomes> {
+    const answers: ScheduleOutcome[] = []
     let copies = Number.POSITIVE_INFINITY
     const send = async (indices: readonly number[]): Promise<void> => {
-      const sent = await this.#sendPlaced(
+      const sent = await this.#sendWithJitter(
         indices.map(i => inputs[i] as DefinitionInput),
         call,
       )
@@ -232,13 +237,13 @@ export class Scheduling {
     return { answers, copies }
   }
 
-  #sendNow(inputs: readonly DefinitionInput[], call: ScheduleOptions): Promise<ScheduleAnswers> {
+  #sendNow(inputs: readonly DefinitionInput[], call: ScheduleOptions): Promise<ScheduleOutcomes> {
     if (call.whenFull !== 'wait') return this.#sendOnce(inputs, call)
     const datedNow = (list: readonly DefinitionInput[]): readonly DefinitionInput[] => {
       const madeAt = this.#parts.defaults.now()
-      return list.map(input => madeThen(input, madeAt))
+      return list.map(input => withTimestamp(input, madeAt))
     }
-    return sendUntilTaken(
+    return sendUntilAccepted(
       inputs,
       list => this.#sendOnce(datedNow(list), call),
       this.#parts.clock,
@@ -250,18 +255,22 @@ export class Scheduling {
   #sendOnce(
     inputs: readonly DefinitionInput[],
     { signal, requestId }: ChangeOptions,
-  ): Promise<ScheduleAnswers> {
-    const send = (list: readonly DefinitionInput[]): Promise<ScheduleAnswers> => {
+  ): Promise<ScheduleOutcomes> {
+    const send = (list: readonly DefinitionInput[]): Promise<ScheduleOutcomes> => {
       if (requestId === undefined) return this.#parts.engineCalls.schedule(list, signal)
       const ids = list.map(({ id }) => id)
-      return this.#parts.engineCalls.scheduleAs(requestOf(requestId, 'schedule', ids), list, signal)
+      return this.#parts.engineCalls.scheduleWithRequestId(
+        hashRequestId(requestId, 'schedule', ids),
+        list,
+        signal,
+      )
     }
-    if (this.#parts.readyWait.isOpen) return send(inputs)
+    if (this.#parts.readinessGate.isOpen) return send(inputs)
     const fresh = (): readonly DefinitionInput[] => {
       const madeAt = this.#parts.defaults.now()
-      return inputs.map(input => madeThen(input, madeAt))
+      return inputs.map(input => withTimestamp(input, madeAt))
     }
-    return this.#parts.readyWait.pass(() => send(fresh()), inputs.length, signal)
+    return this.#parts.readinessGate.runWhenReady(() => send(fresh()), inputs.length, signal)
   }
 
   #define(
@@ -275,16 +284,16 @@ export class Scheduling {
     if (this.#parts.handlers.checksPayloads)
       for (const [i, task] of tasks.entries()) this.#parts.handlers.checkPayload(task, at(i))
     const inputs = trace === undefined ? tasks : tasks.map(input => ({ ...input, trace }))
-    return requestId === undefined ? inputs : withIdsOf(requestId, inputs)
+    return requestId === undefined ? inputs : withDeterministicIds(requestId, inputs)
   }
 
   async #scheduleOne(options: TaskOptions, call: ScheduleOptions): Promise<Task> {
     const inputs = this.#define([options], call, () => '')
     const [input] = inputs as readonly [DefinitionInput]
     const { answers, copies } = await this.#send(inputs, call)
-    const ended = answers && (await this.#endedOf(inputs, answers, call.signal))
+    const ended = answers && (await this.#findFinished(inputs, answers, call.signal))
     const task = this.#taskOf(input, answers?.[0], copies, ended?.has(0))
-    this.#tellOfUnnamed(inputs)
+    this.#reportRecurringWithoutId(inputs)
     return task
   }
 
@@ -292,19 +301,20 @@ export class Scheduling {
     const inputs = this.#define(list, call, i => `[${i}]`)
     if (inputs.length === 0) return []
     const { answers, copies } = await this.#send(inputs, call)
-    const refused = answers?.find(answer => answer instanceof CarillonError)
-    if (refused !== undefined) {
+    const rejected = answers?.find(answer => answer instanceof CarillonError)
+    if (rejected !== undefined) {
       // `results` is not enumerable, so that logging the error does not print the whole list.
-      throw Object.defineProperty(located(refused), 'results', { value: answers })
+      throw Object.defineProperty(withCallerStack(rejected), 'results', { value: answers })
     }
-    this.#tellOfUnnamed(inputs)
-    const ended = answers && (await this.#endedOf(inputs, answers, call.signal))
+    this.#reportRecurringWithoutId(inputs)
+    const ended = answers && (await this.#findFinished(inputs, answers, call.signal))
     return inputs.map((input, i) => this.#taskOf(input, answers?.[i], copies, ended?.has(i)))
   }
 
-  #tellOfUnnamed(inputs: readonly DefinitionInput[]): void {
-    if (this.onUnnamed === undefined) return
-    for (const input of inputs) if (input.isGenerated && input.schedule.kind !== 'at') this.onUnnamed(input)
+  #reportRecurringWithoutId(inputs: readonly DefinitionInput[]): void {
+    if (this.onRecurringWithoutId === undefined) return
+    for (const input of inputs)
+      if (input.isGenerated && input.schedule.kind !== 'at') this.onRecurringWithoutId(input)
   }
 
   /**
@@ -316,42 +326,42 @@ export class Scheduling {
     origin: Origin,
     signal: AbortSignal | undefined,
   ): Promise<readonly DefinitionInput[]> {
-    const ofPrograms = new Set<string>()
+    const definedInCode = new Set<string>()
     const known = inputs.filter(({ schedule, isGenerated }) => schedule.kind !== 'at' && !isGenerated)
     await inParallel(known, async ({ id }) => {
       // If the lookup fails, leave the origin unset. The schedule request will report any real problem.
       const task = await this.#parts.task(id, { signal }).catch(() => undefined)
       const isOwn = task === null || task?.origin !== undefined || task?.schedule.kind === 'at'
-      if (!isOwn) ofPrograms.add(id)
+      if (!isOwn) definedInCode.add(id)
     })
     return inputs.map(input =>
-      input.schedule.kind === 'at' || ofPrograms.has(input.id) ? input : { ...input, origin },
+      input.schedule.kind === 'at' || definedInCode.has(input.id) ? input : { ...input, origin },
     )
   }
 
-  #endedOf(
+  #findFinished(
     inputs: readonly DefinitionInput[],
-    answers: readonly ScheduleAnswer[],
+    answers: readonly ScheduleOutcome[],
     signal: AbortSignal | undefined,
   ): Promise<ReadonlySet<number>> {
-    return endedOf(inputs, answers, id => this.#parts.task(id, { signal }))
+    return findFinishedTasks(inputs, answers, id => this.#parts.task(id, { signal }))
   }
 
   #taskOf(
     input: DefinitionInput,
-    answer: ScheduleAnswer | undefined,
+    answer: ScheduleOutcome | undefined,
     copies: number,
     ended: boolean | undefined,
   ): Task {
-    if (answer instanceof CarillonError) throw located(answer)
+    if (answer instanceof CarillonError) throw withCallerStack(answer)
     const task = new ScheduledTask(input, answer ?? 'created', copies, this.#parts.engineCalls)
     return ended === true ? Object.assign(task, { ended }) : task
   }
 }
 
 /** Validates the call options of `schedule()`. Throws INVALID. */
-function scheduleOf(options: ScheduleOptions | undefined): ScheduleOptions {
-  const call = optionsOf(options, SCHEDULE)
+function checkedScheduleOptions(options: ScheduleOptions | undefined): ScheduleOptions {
+  const call = checkedCallOptions(options, SCHEDULE_OPTIONS)
   const { requestId, whenFull } = call
   if (requestId !== undefined) checkRequestId(requestId)
   if (whenFull !== undefined && whenFull !== 'refuse' && whenFull !== 'wait')
@@ -380,10 +390,10 @@ class ScheduledTask implements Task {
   }
 
   async result(options?: CallOptions): Promise<unknown> {
-    const { signal } = optionsOf(options, ['signal'])
+    const { signal } = checkedCallOptions(options, ['signal'])
     const { run } = await this.#engineCalls.call({ method: 'result', id: this.id }, signal)
     if (run.state === 'completed') return run.result
-    throw endError(run)
+    throw runOutcomeError(run)
   }
 }
 
@@ -391,7 +401,7 @@ class ScheduledTask implements Task {
  * Sets a new request timestamp. A one-off task that became due in the meantime is moved forward, so that it does not
  * count as late.
  */
-function madeThen(input: DefinitionInput, madeAt: number): DefinitionInput {
+function withTimestamp(input: DefinitionInput, madeAt: number): DefinitionInput {
   const { schedule } = input
   const isLate = schedule.kind === 'at' && schedule.at >= input.madeAt && schedule.at < madeAt
   return { ...input, madeAt, schedule: isLate ? { ...schedule, at: madeAt } : schedule }
@@ -401,70 +411,70 @@ function madeThen(input: DefinitionInput, madeAt: number): DefinitionInput {
  * Returns the indices of recurring tasks that have reached their `max` or `end`. The engine reports these only as
  * `exists`, because older versions cannot decode a new status. Only tasks with `max` need a lookup.
  */
-async function endedOf(
+async function findFinishedTasks(
   inputs: readonly DefinitionInput[],
-  answers: readonly ScheduleAnswer[],
+  answers: readonly ScheduleOutcome[],
   task: (id: string) => Promise<TaskView | null>,
 ): Promise<ReadonlySet<number>> {
   if (!answers.includes('exists')) return NONE
   const ended = new Set<number>()
-  const asked: Promise<unknown>[] = []
+  const lookups: Promise<unknown>[] = []
   for (const [i, { id, schedule, madeAt, ifAbsent }] of inputs.entries()) {
     if (answers[i] !== 'exists' || schedule.kind === 'at' || ifAbsent) continue
-    if (isPast(recurrenceOf(schedule, id), schedule, madeAt)) ended.add(i)
+    if (hasScheduleEnded(recurrenceOf(schedule, id), schedule, madeAt)) ended.add(i)
     else if (schedule.max !== undefined) {
       // Ignore a failed lookup, because scheduling has already succeeded.
-      const found = task(id).then(isOver, () => false)
-      asked.push(found.then(isEnded => isEnded && ended.add(i)))
+      const found = task(id).then(isFinished, () => false)
+      lookups.push(found.then(isEnded => isEnded && ended.add(i)))
     }
   }
-  await Promise.all(asked)
+  await Promise.all(lookups)
   return ended
 }
 
 const NONE: ReadonlySet<number> = new Set()
 
 /** A missing task counts as finished, because completed tasks may be deleted. */
-function isOver(task: TaskView | null): boolean {
-  return task === null || !isAhead(task)
+function isFinished(task: TaskView | null): boolean {
+  return task === null || !hasPendingRuns(task)
 }
 
-const PAUSES = { firstMs: 50, mostMs: 1000 }
+const QUEUE_FULL_BACKOFF = { firstMs: 50, maxMs: 1000 }
 const ABORTED_WHILE_FULL =
   "The call was aborted while the handler's queue was full. Some tasks may not have been scheduled."
 
-type Send = (inputs: readonly DefinitionInput[]) => Promise<ScheduleAnswers>
+type Send = (inputs: readonly DefinitionInput[]) => Promise<ScheduleOutcomes>
 
 /**
  * Implements `whenFull: 'wait'` by resending tasks that were rejected with QUEUE_FULL. This cannot create duplicates,
  * because a rejected task was not stored. Rejects with ABORTED if the signal aborts.
  */
-async function sendUntilTaken(
+async function sendUntilAccepted(
   inputs: readonly DefinitionInput[],
   send: Send,
   clock: Pick<Clock, 'setTimer'>,
   signal: AbortSignal | undefined,
-): Promise<ScheduleAnswers> {
+): Promise<ScheduleOutcomes> {
   const first = await send(inputs)
-  let left = refusedOf(first)
+  let left = queueFullIndices(first)
   if (left.length === 0) return first
-  const answers: ScheduleAnswer[] = inputs.map((_, i) => first.answers?.[i] ?? 'created')
+  const answers: ScheduleOutcome[] = inputs.map((_, i) => first.answers?.[i] ?? 'created')
   let { copies } = first
   for (let pauses = 0; left.length > 0; ) {
-    await sleep(clock, backoffMs(PAUSES, pauses++), signal)
+    await sleep(clock, backoffMs(QUEUE_FULL_BACKOFF, pauses++), signal)
     if (signal?.aborted === true)
       throw new CarillonError('ABORTED', ABORTED_WHILE_FULL, { cause: signal.reason })
     const again = await send(left.map(i => inputs[i] as DefinitionInput))
     for (const [at, i] of left.entries()) answers[i] = again.answers?.[at] ?? 'created'
     copies = Math.min(copies, again.copies)
-    const refused = refusedOf(again)
+    const rejected = queueFullIndices(again)
     // Reset the backoff, because the queue accepted some tasks.
-    if (refused.length < left.length) pauses = 0
-    left = refused.map(at => left[at] as number)
+    if (rejected.length < left.length) pauses = 0
+    left = rejected.map(at => left[at] as number)
   }
   return { answers, copies }
 }
 
-function refusedOf({ answers = [] }: ScheduleAnswers): number[] {
+function queueFullIndices({ answers = [] }: ScheduleOutcomes): number[] {
   return [...answers.entries()].flatMap(([i, answer]) => (isCarillonError(answer, 'QUEUE_FULL') ? i : []))
 }

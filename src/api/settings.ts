@@ -35,12 +35,12 @@ export type SettingEntries = ReadonlyMap<string, SettingEntry>
 interface SharedSettingsParts {
   readonly engineCalls: EngineCalls
   /** Runs `act` once the mesh is ready. */
-  readonly pass: <T>(act: () => Promise<T>, signal?: AbortSignal) => Promise<T>
+  readonly runWhenReady: <T>(act: () => Promise<T>, signal?: AbortSignal) => Promise<T>
   readonly clock: Pick<WorkerClock, 'setTimer'>
 }
 
-const WAIT_MS = 5000
-const AGAIN_MS = 500
+const LONG_POLL_MS = 5000
+const RETRY_DELAY_MS = 500
 /** How many times `update()` tries while concurrent changes conflict with it. */
 const TRIES_MAX = 100
 
@@ -54,9 +54,9 @@ export class SharedSettings {
 
   /** Returns the setting's entries, including every change that has been acknowledged. */
   async read(name: SettingName, { signal }: CallOptions = {}): Promise<SettingEntries> {
-    const { engineCalls, pass } = this.#parts
+    const { engineCalls, runWhenReady } = this.#parts
     const id = settingId(name)
-    const { setting } = await pass(() => engineCalls.call({ method: 'setting', id }, signal), signal)
+    const { setting } = await runWhenReady(() => engineCalls.call({ method: 'setting', id }, signal), signal)
     return entriesOf(readSetting(setting ?? '[]'))
   }
 
@@ -71,12 +71,12 @@ export class SharedSettings {
     version: string | null,
     { signal }: CallOptions = {},
   ): Promise<string | null> {
-    const { engineCalls, pass } = this.#parts
+    const { engineCalls, runWhenReady } = this.#parts
     if (!isEntryName(entry)) throw invalid('entry', entry, 'a name of 1 to 200 characters')
     const json = jsonText(value)
     if (!('text' in json)) throw invalid(`value${json.path}`, json.found, 'a JSON value')
     const change = { entry, value: JSON.parse(json.text) as unknown, version }
-    const answer = await pass(
+    const answer = await runWhenReady(
       () => engineCalls.change('change-setting', settingId(name), signal, { change }),
       signal,
     )
@@ -106,7 +106,7 @@ export class SharedSettings {
   watch(name: SettingName, listener: (entries: SettingEntries) => void): () => void {
     const ended = new AbortController()
     const signal = AbortSignal.any([ended.signal, this.#stopped.signal])
-    void this.#follow(name, listener, signal)
+    void this.#pollChanges(name, listener, signal)
     return () => ended.abort()
   }
 
@@ -115,7 +115,7 @@ export class SharedSettings {
     this.#stopped.abort()
   }
 
-  async #follow(
+  async #pollChanges(
     name: SettingName,
     listener: (entries: SettingEntries) => void,
     signal: AbortSignal,
@@ -124,14 +124,14 @@ export class SharedSettings {
     let known: string | undefined
     while (!signal.aborted) {
       try {
-        const request = { method: 'watch-setting', name, known, waitMs: WAIT_MS } as const
+        const request = { method: 'watch-setting', name, known, waitMs: LONG_POLL_MS } as const
         const { setting } = await engineCalls.call(request, signal)
         if (setting === null || signal.aborted) continue
         known = hashText(setting)
         callListener(listener, entriesOf(readSetting(setting)))
       } catch (error) {
         if (isCarillonError(error, 'ENGINE_STOPPED') || signal.aborted) return
-        await sleep(clock, AGAIN_MS)
+        await sleep(clock, RETRY_DELAY_MS)
       }
     }
   }
@@ -142,27 +142,27 @@ export class SharedSettings {
  * because a query already in flight could miss a recent change.
  */
 export class SingleFlight {
-  readonly #ask: () => Promise<void>
+  readonly #query: () => Promise<void>
   readonly #everyMs: number
-  #askedAt = Number.NEGATIVE_INFINITY
+  #lastQueryAt = Number.NEGATIVE_INFINITY
   /** The query that is scheduled but has not started yet. */
   #next: Promise<void> | undefined
 
-  constructor(ask: () => Promise<void>, everyMs: number) {
-    this.#ask = ask
+  constructor(query: () => Promise<void>, everyMs: number) {
+    this.#query = query
     this.#everyMs = everyMs
   }
 
-  answered(): Promise<void> {
-    this.#next ??= this.#later()
+  refresh(): Promise<void> {
+    this.#next ??= this.#queryAfterDelay()
     return this.#next
   }
 
-  async #later(): Promise<void> {
-    const waitMs = this.#askedAt + this.#everyMs - performance.now()
+  async #queryAfterDelay(): Promise<void> {
+    const waitMs = this.#lastQueryAt + this.#everyMs - performance.now()
     await new Promise<void>(resolve => (waitMs > 0 ? setTimeout(resolve, waitMs) : queueMicrotask(resolve)))
     this.#next = undefined
-    this.#askedAt = performance.now()
-    return this.#ask()
+    this.#lastQueryAt = performance.now()
+    return this.#query()
   }
 }

@@ -12,11 +12,16 @@ import type { ClientThreadData } from '../adapters/threads/client-thread.ts'
 import type { EngineThreadReady } from '../adapters/threads/engine-thread.ts'
 import type { EngineThreadData, LogLine } from '../adapters/threads/thread-data.ts'
 import type { WorkerSpec } from '../adapters/workers/started-worker.ts'
-import type { AttachRequest, PoolAnswer, PoolRequest, SaveRequest } from '../adapters/workers/worker-pools.ts'
+import type {
+  AttachRequest,
+  FlushLogsRequest,
+  PoolRequest,
+  PoolResponse,
+} from '../adapters/workers/worker-pools.ts'
 import { CarillonError } from '../errors.ts'
 import { printable } from '../lib/text.ts'
 import { tryAgain } from '../lib/try-again.ts'
-import { rebuiltError } from '../model/wire/frame.ts'
+import { fromWireError } from '../model/wire/frame.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
 
 /** The `workerData` type for each thread entry file. */
@@ -43,7 +48,7 @@ interface StartedThread {
 interface StartOptions {
   readonly signal?: AbortSignal | undefined
   /** Receives the reason for a delayed startup, and later the thread's log lines. */
-  readonly tell?: ((line: string) => void) | undefined
+  readonly log?: ((line: string) => void) | undefined
 }
 
 /** How long startup retries while the database is starting or full. Later calls wait for it equally long. */
@@ -57,37 +62,37 @@ const PAUSE_MS = 200
 export function startThread<File extends keyof ThreadData>(
   file: File,
   dataWith: (port: MessagePort) => ThreadData[File],
-  { signal, tell }: StartOptions = {},
+  { signal, log }: StartOptions = {},
 ): Promise<StartedThread> {
-  let passing: unknown
+  let transientError: unknown
   const start = async (): Promise<StartedThread> => {
-    const started = await startOnce(file, dataWith, { signal, tell })
+    const started = await startOnce(file, dataWith, { signal, log })
     if (!('error' in started)) return started
-    const error = rebuiltError(started.error)
-    if (started.mayPass === true) passing = error
+    const error = fromWireError(started.error)
+    if (started.mayPass === true) transientError = error
     throw error
   }
   return tryAgain(REAL_TIME, start, {
     ...{ pauseMs: PAUSE_MS, forMs: RETRY_MS_MAX },
-    mayPass: error => error === passing,
-    waits: ({ message }) => tell?.(`Startup is delayed and will be retried: ${message}`),
+    isTransient: error => error === transientError,
+    onFirstRetry: ({ message }) => log?.(`Startup is delayed and will be retried: ${message}`),
   })
 }
 
 async function startOnce<File extends keyof ThreadData>(
   file: File,
   dataWith: (port: MessagePort) => ThreadData[File],
-  { signal, tell }: StartOptions,
+  { signal, log }: StartOptions,
 ): Promise<StartedThread | NotStarted> {
   const { port1, port2 } = new MessageChannel()
   const thread = newThread(file, dataWith(port2), port2)
   // Sanitize these messages, because they may contain user-supplied text that Node.js would print verbatim.
-  thread.on('message', (said: string | LogLine | object) => {
-    if (typeof said === 'string') process.emitWarning(printable(said), 'CarillonWarning')
+  thread.on('message', (message: string | LogLine | object) => {
+    if (typeof message === 'string') process.emitWarning(printable(message), 'CarillonWarning')
     // Under `node --watch` Node itself sends a message for each module that the thread loads.
-    else if ('line' in said) tell?.(printable(said.line))
+    else if ('line' in message) log?.(printable(message.line))
   })
-  const started = ready(port1, thread)
+  const started = waitForStartup(port1, thread)
   const died = new Promise<never>((_, reject) => {
     thread.once('error', error => reject(threadDied(file, error)))
     thread.once('exit', code => reject(threadDied(file, new Error(`its thread exited with code ${code}`))))
@@ -119,25 +124,27 @@ export function abortError(signal: AbortSignal): CarillonError {
  * The size limit of the thread's young generation, which is reached only under load. It must hold the in-flight tasks
  * many times over. Otherwise, V8 promotes them, which costs a third of the CPU time.
  */
-const YOUNG_MB = 96
+const YOUNG_GENERATION_MB = 96
 /**
  * A smaller limit for nodes that communicate through their database, which bounds their throughput anyway. It saves 16
  * MB on small instances.
  */
-const YOUNG_MB_BY_DATABASE = 3
+const SMALL_YOUNG_GENERATION_MB = 3
 
 function newThread(file: string, workerData: ThreadData[keyof ThreadData], port: MessagePort): Thread {
   const entry = entryOf(file)
   // A thread inherits the process's flags, and `--input-type` (used with `node -e`) prevents it from loading a file.
-  const isText = process.execArgv.some(flag => flag.startsWith('--input-type'))
+  const hasInputTypeFlag = process.execArgv.some(flag => flag.startsWith('--input-type'))
   const { mesh } = workerData
   const isByDatabase = mesh !== undefined && 'listen' in mesh && mesh.listen === DATABASE
   return new Thread(entry, {
     workerData,
     transferList: [port],
     name: 'carillon',
-    resourceLimits: { maxYoungGenerationSizeMb: isByDatabase ? YOUNG_MB_BY_DATABASE : YOUNG_MB },
-    ...(isText ? { execArgv: [] } : {}),
+    resourceLimits: {
+      maxYoungGenerationSizeMb: isByDatabase ? SMALL_YOUNG_GENERATION_MB : YOUNG_GENERATION_MB,
+    },
+    ...(hasInputTypeFlag ? { execArgv: [] } : {}),
   })
 }
 
@@ -156,7 +163,7 @@ function entryOf(file: string): URL {
  * Resolves with the thread's startup result. A thread that fails exits immediately, and its exit event can arrive
  * first. The message is then read directly from the port.
  */
-function ready(port: MessagePort, thread: Thread): Promise<EngineThreadReady> {
+function waitForStartup(port: MessagePort, thread: Thread): Promise<EngineThreadReady> {
   return new Promise(resolve => {
     const ended = (): void => {
       const left = receiveMessageOnPort(port) as { message: EngineThreadReady } | undefined
@@ -177,12 +184,12 @@ function threadDied(file: keyof ThreadData, cause: unknown): CarillonError {
 }
 
 /** By default, a handler gets one worker per CPU up to this limit, because even idle workers use memory. */
-const COUNT_MAX = 4
+const DEFAULT_WORKERS_MAX = 4
 /** How long process exit waits for the engine to write pending run logs. */
 const SAVE_MS_MAX = 1000
 
 /** Callbacks for the process's 'exit' event, such as after `process.exit()` or an uncaught exception. */
-const leaving = new Set<() => void>()
+const exitHooks = new Set<() => void>()
 
 /**
  * Starts and stops a handler's dedicated threads or processes, which the engine thread manages (see adapters/workers).
@@ -194,13 +201,13 @@ export class HandlerWorkers {
     this.#thread = thread
   }
 
-  static get countByDefault(): number {
-    return Math.min(COUNT_MAX, availableParallelism())
+  static get defaultCount(): number {
+    return Math.min(DEFAULT_WORKERS_MAX, availableParallelism())
   }
 
   /** Resolves once the handler's workers have started. Any previous workers keep running until then. */
   start(spec: WorkerSpec): Promise<void> {
-    return this.#ask({ name: spec.name, spec })
+    return this.#request({ name: spec.name, spec })
   }
 
   /**
@@ -208,17 +215,17 @@ export class HandlerWorkers {
    * Returns a function that removes the hook.
    */
   saveAtExit(flush: () => boolean): () => void {
-    const leave = (): void => {
+    const onExit = (): void => {
       if (!flush()) return
       const saved = new Int32Array(new SharedArrayBuffer(4))
-      this.#thread.postMessage({ saved } satisfies SaveRequest)
+      this.#thread.postMessage({ saved } satisfies FlushLogsRequest)
       Atomics.wait(saved, 0, 0, SAVE_MS_MAX)
     }
-    if (leaving.size === 0) process.on('exit', leaveAll)
-    leaving.add(leave)
+    if (exitHooks.size === 0) process.on('exit', runExitHooks)
+    exitHooks.add(onExit)
     return () => {
-      leaving.delete(leave)
-      if (leaving.size === 0) process.off('exit', leaveAll)
+      exitHooks.delete(onExit)
+      if (exitHooks.size === 0) process.off('exit', runExitHooks)
     }
   }
 
@@ -231,15 +238,15 @@ export class HandlerWorkers {
 
   /** Stops the handler's dedicated workers. */
   end(name: string): Promise<void> {
-    return this.#ask({ name })
+    return this.#request({ name })
   }
 
-  #ask(request: Omit<PoolRequest, 'port'>): Promise<void> {
+  #request(request: Omit<PoolRequest, 'port'>): Promise<void> {
     const { port1, port2 } = new MessageChannel()
     return new Promise((resolve, reject) => {
-      port1.once('message', ({ error }: PoolAnswer) => {
+      port1.once('message', ({ error }: PoolResponse) => {
         if (error === undefined) resolve()
-        else reject(rebuiltError(error))
+        else reject(fromWireError(error))
       })
       port1.once('close', () => reject(new CarillonError('CLOSED', 'The node was closed.')))
       this.#thread.postMessage({ ...request, port: port2 } satisfies PoolRequest, [port2])
@@ -247,6 +254,6 @@ export class HandlerWorkers {
   }
 }
 
-function leaveAll(): void {
-  for (const leave of leaving) leave()
+function runExitHooks(): void {
+  for (const onExit of exitHooks) onExit()
 }

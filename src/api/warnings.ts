@@ -1,12 +1,12 @@
 /** Logs each operational problem once, by default to stderr. Problems whose event has a listener are not logged. */
 
 import { isDeepStrictEqual } from 'node:util'
-import { isOfOneCaller, rangePartOf } from '../lib/id-generator.ts'
+import { haveSameCaller, rangePartOf } from '../lib/id-generator.ts'
 import { nodeNamer, printable } from '../lib/text.ts'
 import { heldAdvice } from '../model/task/held.ts'
-import { CopiesWatch } from '../model/task/missing-copies.ts'
+import { MissingReplicaMonitor } from '../model/task/missing-copies.ts'
 import type { StatusView, TaskView } from '../model/task/views.ts'
-import type { CallAnswers, EngineEvent } from '../model/wire/calls.ts'
+import type { CallResponses, EngineEvent } from '../model/wire/calls.ts'
 
 /** Receives one log line, without a trailing newline. */
 export type Log = (line: string) => void
@@ -24,10 +24,10 @@ interface WarningsParts {
 /**
  * These warnings are delayed, because a handler may be registered just after startup and a node may only be restarting.
  */
-export const HANDLER_MS = 3000
-export const COPIES_MS = 30_000
+export const MISSING_HANDLER_DELAY_MS = 3000
+export const MISSING_REPLICAS_DELAY_MS = 30_000
 /** Nodes that start together need several seconds to form a mesh. */
-export const READY_MS = 10_000
+export const NOT_READY_DELAY_MS = 10_000
 const TEXT_MAX = 300
 
 const short = (text: string): string => printable(text.slice(0, TEXT_MAX))
@@ -36,11 +36,11 @@ export class Warnings {
   readonly #parts: WarningsParts
   /** The number of waiting runs for each handler name that no process has registered. */
   readonly #withoutHandler = new Map<string, number>()
-  readonly #refusals = new Set<string>()
+  readonly #loggedRejections = new Set<string>()
   readonly #handlerWarnings = new Set<string>()
-  #looksForCopies = false
-  #copiesMissing = false
-  readonly #copies = new CopiesWatch()
+  #isReplicaCheckScheduled = false
+  #isUnderReplicated = false
+  readonly #replicas = new MissingReplicaMonitor()
 
   constructor(parts: WarningsParts) {
     this.#parts = parts
@@ -48,62 +48,62 @@ export class Warnings {
 
   event(event: EngineEvent): void {
     const { hasListener, log } = this.#parts
-    if (event.type === 'no-worker') this.#noWorker(event.name, event.waiting)
+    if (event.type === 'no-worker') this.#onNoWorker(event.name, event.waiting)
     else if (hasListener(event.type)) return
     else if (event.type === 'failing' && !hasListener('run')) log(failureText(event))
     else if (event.type === 'held')
       log(
         `Run ${short(event.run)} of ${short(event.name)} is blocked ${printable(event.text)}. To continue, ${heldAdvice(short(event.run))}.`,
       )
-    else if (event.type === 'member') this.#lookForCopies()
+    else if (event.type === 'member') this.#scheduleReplicaCheck()
     else if (event.type === 'store-full')
       log(
         event.full
           ? `This node is temporarily rejecting new tasks: ${event.why ?? 'the disk is full, or too many files are open'}`
           : 'This node is accepting new tasks again.',
       )
-    else if (event.type === 'refused') this.#refused(event.code, event.line)
+    else if (event.type === 'refused') this.#logRejection(event.code, event.line)
     else if (event.type === 'stopped' && event.error !== null)
       log(`The scheduler engine stopped, so this node runs no more tasks: ${short(event.error.message)}`)
   }
 
   /** Call once at startup. Without this warning, calls would wait silently if too few nodes were started. */
-  lookForMesh(): void {
+  warnIfNotReady(): void {
     this.#parts.later(() => {
       const missing = this.#parts.waitsFor()
       if (missing !== undefined)
         this.#parts.log(`The mesh is not ready yet, so calls are waiting: ${short(missing)}`)
-    }, READY_MS)
+    }, NOT_READY_DELAY_MS)
   }
 
   /** Warns about `limits` entries without a handler. A misspelled name would otherwise go unnoticed. */
-  lookForLimits(missing: () => readonly string[]): void {
+  warnOfUnusedLimits(missing: () => readonly string[]): void {
     this.#parts.later(() => {
       for (const name of missing())
         this.#parts.log(
           `\`limits\` has an entry for handler "${printable(name)}", which is not registered in this process. The limit has no effect. Check the name.`,
         )
-    }, HANDLER_MS)
+    }, MISSING_HANDLER_DELAY_MS)
   }
 
   /** Logs each distinct warning once. */
-  ofHandler(line: string): void {
+  logHandlerWarning(line: string): void {
     if (this.#handlerWarnings.has(line) || this.#handlerWarnings.size > 100) return
     this.#handlerWarnings.add(line)
     this.#parts.log(printable(line))
   }
 
-  #noWorker(name: string, waiting: number): void {
+  #onNoWorker(name: string, waiting: number): void {
     const isNew = !this.#withoutHandler.has(name)
     if (waiting === 0) {
       this.#withoutHandler.delete(name)
       return
     }
     this.#withoutHandler.set(name, waiting)
-    if (isNew) this.#parts.later(() => this.#tellOfHandler(name), HANDLER_MS)
+    if (isNew) this.#parts.later(() => this.#warnOfMissingHandler(name), MISSING_HANDLER_DELAY_MS)
   }
 
-  #tellOfHandler(name: string): void {
+  #warnOfMissingHandler(name: string): void {
     const waiting = this.#withoutHandler.get(name)
     if (waiting === undefined || this.#parts.hasListener('no-worker')) return
     const runs = waiting === 1 ? '1 run is waiting' : `${waiting} runs are waiting`
@@ -112,37 +112,37 @@ export class Warnings {
     )
   }
 
-  #refused(code: string, line: string): void {
+  #logRejection(code: string, line: string): void {
     const text = `${code}: ${short(line)}`
-    if (this.#refusals.has(text) || this.#refusals.size > 100) return
-    this.#refusals.add(text)
+    if (this.#loggedRejections.has(text) || this.#loggedRejections.size > 100) return
+    this.#loggedRejections.add(text)
     this.#parts.log(text)
   }
 
-  #lookForCopies(): void {
-    if (this.#looksForCopies) return
-    this.#looksForCopies = true
+  #scheduleReplicaCheck(): void {
+    if (this.#isReplicaCheckScheduled) return
+    this.#isReplicaCheckScheduled = true
     this.#parts.later(() => {
-      this.#looksForCopies = false
+      this.#isReplicaCheckScheduled = false
       this.#parts.status().then(
-        status => this.#countCopies(status),
+        status => this.#checkReplicas(status),
         () => undefined,
       )
-    }, COPIES_MS)
+    }, MISSING_REPLICAS_DELAY_MS)
   }
 
-  #countCopies({ mesh, now }: StatusView): void {
+  #checkReplicas({ mesh, now }: StatusView): void {
     const { hasListener, log } = this.#parts
     if (mesh === null || hasListener('member')) return
-    const missing = this.#copies.look(mesh, now)
+    const missing = this.#replicas.check(mesh, now)
     if (missing === undefined) {
-      if (this.#copiesMissing) log('All tasks are fully replicated again.')
-      this.#copiesMissing = false
+      if (this.#isUnderReplicated) log('All tasks are fully replicated again.')
+      this.#isUnderReplicated = false
       return
     }
-    if (this.#copiesMissing) return
-    if (missing.forMs < COPIES_MS) return this.#lookForCopies()
-    this.#copiesMissing = true
+    if (this.#isUnderReplicated) return
+    if (missing.forMs < MISSING_REPLICAS_DELAY_MS) return this.#scheduleReplicaCheck()
+    this.#isUnderReplicated = true
     const away = missing.away.map(
       ({ node, addresses }) =>
         `${nodeNamer(mesh.stores)(node)}${addresses.length === 0 ? '' : ` at ${addresses[0]}`}`,
@@ -162,7 +162,7 @@ interface ScheduleCheckParts {
   readonly log: Log
   task(id: string): Promise<TaskView | null>
   /** Returns the first page of a handler's tasks. */
-  tasksOf(name: string, limit: number): Promise<CallAnswers['tasks']>
+  tasksOf(name: string, limit: number): Promise<CallResponses['tasks']>
 }
 
 /** Maximum tasks checked per handler name. Checking more would reveal nothing new. */
@@ -182,20 +182,20 @@ export class DuplicateScheduleCheck {
   }
 
   /** Starts a background check for a recurring task that has a generated ID. */
-  made({ id, name }: { readonly id: string; readonly name: string }): void {
+  onScheduled({ id, name }: { readonly id: string; readonly name: string }): void {
     if (this.#names.has(name) || this.#names.size >= NAMES_MAX) return
     this.#names.add(name)
     // The check is best-effort, because the task is already scheduled.
-    this.#look(id, name).catch(() => undefined)
+    this.#check(id, name).catch(() => undefined)
   }
 
-  async #look(id: string, name: string): Promise<void> {
+  async #check(id: string, name: string): Promise<void> {
     const { log, task, tasksOf } = this.#parts
     const [own, { tasks, after }] = await Promise.all([task(id), tasksOf(name, TASKS_MAX)])
     if (own === null) return
-    const alike = tasks.filter(each => isAlike(each, own)).map(each => each.id)
-    if (alike.every(each => isOfOneCaller(each, id))) return
-    const count = `${after === null ? '' : 'at least '}${new Set([id, ...alike]).size} times`
+    const duplicates = tasks.filter(each => isDuplicate(each, own)).map(each => each.id)
+    if (duplicates.every(each => haveSameCaller(each, id))) return
+    const count = `${after === null ? '' : 'at least '}${new Set([id, ...duplicates]).size} times`
     log(
       `Recurring task "${name}" is scheduled ${count} with the same schedule and payload. Give the task an id so that restarts do not duplicate it, and cancel the duplicates.`,
     )
@@ -206,10 +206,10 @@ export class DuplicateScheduleCheck {
  * Returns true if the same code probably scheduled both tasks. Other options are ignored, because they may change
  * between deploys.
  */
-function isAlike(task: TaskView, own: TaskView): boolean {
-  return rangePartOf(task.id) > 0 && isDeepStrictEqual(definedBy(task), definedBy(own))
+function isDuplicate(task: TaskView, own: TaskView): boolean {
+  return rangePartOf(task.id) > 0 && isDeepStrictEqual(identifyingFields(task), identifyingFields(own))
 }
 
-function definedBy({ schedule, payload, tenant, policy }: TaskView): readonly unknown[] {
+function identifyingFields({ schedule, payload, tenant, policy }: TaskView): readonly unknown[] {
   return [schedule, payload, tenant, policy.label]
 }

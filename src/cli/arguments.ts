@@ -20,55 +20,55 @@ export class CliError extends Error {
 }
 
 /** Creates the error for an invalid argument or flag. */
-export function wrongUse(message: string): CliError {
+export function usageError(message: string): CliError {
   return new CliError(EXIT.usage, 'INVALID', message)
 }
 
-export function numberOf(text: string, flag: string, least: number, most: number): number {
+export function parseIntegerArg(text: string, flag: string, min: number, max: number): number {
   const value = /^-?\d+$/.test(text.trim()) ? Number(text) : Number.NaN
-  if (value >= least && value <= most) return value
-  throw wrongUse(`${flag} is '${text}'. Expected an integer from ${least} to ${most}.`)
+  if (value >= min && value <= max) return value
+  throw usageError(`${flag} is '${text}'. Expected an integer from ${min} to ${max}.`)
 }
 
 /** Parses '10m', '1h30m' or 'PT10M' into milliseconds. A number without a unit is ambiguous and is rejected. */
-export function durationOf(text: string, flag: string, parse = parseDuration): number {
+export function parseDurationArg(text: string, flag: string, parse = parseDuration): number {
   if (/^\d+$/.test(text))
-    throw wrongUse(`${flag} needs a time unit, but got '${text}'. Did you mean ${text}s?`)
+    throw usageError(`${flag} needs a time unit, but got '${text}'. Did you mean ${text}s?`)
   try {
     return parse(text, flag)
   } catch (error) {
     // Only the API accepts a plain number of milliseconds, so remove that suggestion from the message.
-    if (isCarillonError(error)) throw wrongUse(error.message.replace(', or milliseconds from 0', ''))
+    if (isCarillonError(error)) throw usageError(error.message.replace(', or milliseconds from 0', ''))
     throw error
   }
 }
 
 /** Parses JSON. `what` names the flag or file in error messages. */
-export function jsonOf(text: string, what: string): unknown {
+export function parseJsonArg(text: string, what: string): unknown {
   try {
     return readJson(text, what)
   } catch (error) {
     if (!isCarillonError(error)) throw error
     if (!(error.cause instanceof SyntaxError))
-      throw wrongUse(error.field === what ? error.message : `${what}: ${error.message}`)
-    throw wrongUse(
-      `${error.message}${what === '--payload' || what === 'value' ? quotesFor(text.trim()) : ''}`,
+      throw usageError(error.field === what ? error.message : `${what}: ${error.message}`)
+    throw usageError(
+      `${error.message}${what === '--payload' || what === 'value' ? quotingHint(text.trim()) : ''}`,
     )
   }
 }
 
 /** Returns a hint if the shell appears to have stripped the quotes from a JSON value. */
-function quotesFor(text: string): string {
+function quotingHint(text: string): string {
   if (/^\{[^"]*$/.test(text))
     return ' (put double quotes around JSON keys and strings, and single quotes around the whole value: \'{"to":"ann"}\')'
   return /^[^[{"]/.test(text) ? ' (a JSON string needs its own double quotes, like \'"text"\')' : ''
 }
 
 /** Formats a count with its noun, such as "1 task" or "2 tasks". */
-export function counted(count: number, what: string): string {
+export function pluralize(count: number, what: string): string {
   return `${count} ${what}${count === 1 ? '' : 's'}`
 }
 
-export function given(fields: Record<string, unknown>): Record<string, unknown> {
+export function omitUndefined(fields: Record<string, unknown>): Record<string, unknown> {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined))
 }

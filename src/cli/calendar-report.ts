@@ -6,7 +6,7 @@ import {
   type EventGroup,
   REASON_TEXTS,
 } from '../model/task/schedule/calendars/report.ts'
-import { counted } from './arguments.ts'
+import { pluralize } from './arguments.ts'
 
 const NAMES_MAX = 100
 /** Old events are rarely of interest. */
@@ -25,7 +25,7 @@ export function reportLines({ taken, leftOut }: CalendarReport): string[] {
 }
 
 function countText(groups: readonly EventGroup[], noun: string): string {
-  return counted(
+  return pluralize(
     groups.reduce((sum, { count }) => sum + count, 0),
     noun,
   )

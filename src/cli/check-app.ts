@@ -5,8 +5,8 @@
 
 import { Server } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { defined, handlerOptionsOf } from '../api/handlers/define-handler.ts'
-import { handlerAt, placeOf } from '../api/handlers/handler-at.ts'
+import { attachHandlerOptions, handlerOptionsOf } from '../api/handlers/define-handler.ts'
+import { getHandlerPlacement, handlerAt } from '../api/handlers/handler-at.ts'
 import type { HandlerAtOptions } from '../api/handlers/place-options.ts'
 import { LocalNode } from '../api/local-node.ts'
 import { substituteNodes } from '../api/node-substitute.ts'
@@ -53,8 +53,8 @@ export async function handlersOfApp(path: string): Promise<Record<string, unknow
 
 function withOptions(handler: unknown, options: HandlerAtOptions | undefined): unknown {
   if (typeof handler !== 'function') return handlerAt(handler as URL, options)
-  if (options === undefined || placeOf(handler) !== undefined) return handler
-  return defined(handlerOptionsOf(options), handler as (of: unknown) => unknown)
+  if (options === undefined || getHandlerPlacement(handler) !== undefined) return handler
+  return attachHandlerOptions(handlerOptionsOf(options), handler as (of: unknown) => unknown)
 }
 
 /** Accepts the calls that applications make while they start, and behaves like a node without tasks. */

@@ -7,28 +7,28 @@
 import { Socket as Datagrams } from 'node:dgram'
 import { Socket } from 'node:net'
 import { SystemClock } from '../adapters/system/system-clock.ts'
-import { type CheckedRun, KEPT_FROM, Rehearsal, type StoredTask } from '../api/steps/rehearsal.ts'
+import { type CheckedRun, ReplayCheck, SANDBOX_ERROR_TEXT, type StoredTask } from '../api/steps/rehearsal.ts'
 import { loadHandlers } from './up/handlers-file.ts'
 
 /** The first response signals that the handlers are loaded. Each later response covers one batch of tasks. */
-export type CheckAnswer = { readonly runs: readonly CheckedRun[] } | { readonly error: string }
+export type CheckResponse = { readonly runs: readonly CheckedRun[] } | { readonly error: string }
 
 const [, , path = '', guard, mode] = process.argv
-const answer = (message: CheckAnswer): void => void process.send?.(message)
-const failed = (error: unknown): void =>
-  answer({ error: error instanceof Error ? error.message : String(error) })
+const respond = (message: CheckResponse): void => void process.send?.(message)
+const respondWithError = (error: unknown): void =>
+  respond({ error: error instanceof Error ? error.message : String(error) })
 
 if (guard === 'guarded') {
-  const refusal = (): Error =>
-    Object.assign(new Error(`${KEPT_FROM}: connect`), { code: 'ERR_ACCESS_DENIED' })
+  const accessDeniedError = (): Error =>
+    Object.assign(new Error(`${SANDBOX_ERROR_TEXT}: connect`), { code: 'ERR_ACCESS_DENIED' })
   Socket.prototype.connect = function (this: Socket): Socket {
     // Fail asynchronously like a refused connection, which callers already handle.
     Object.assign(this, { connecting: true })
-    setImmediate(() => this.destroy(refusal()))
+    setImmediate(() => this.destroy(accessDeniedError()))
     return this
   }
   Datagrams.prototype.send = () => {
-    throw refusal()
+    throw accessDeniedError()
   }
 }
 // Background work that a handler started outside its steps may throw. Such errors must not end the check.
@@ -40,11 +40,14 @@ try {
     mode === 'app'
       ? await (await import('./check-app.ts')).handlersOfApp(path)
       : (await loadHandlers(path)).handlers
-  const rehearsal = new Rehearsal(handlers, new SystemClock())
+  const replayCheck = new ReplayCheck(handlers, new SystemClock())
   process.on('message', (tasks: readonly StoredTask[]) => {
-    Promise.all(tasks.map(task => rehearsal.of(task))).then(runs => answer({ runs: runs.flat() }), failed)
+    Promise.all(tasks.map(task => replayCheck.checkTask(task))).then(
+      runs => respond({ runs: runs.flat() }),
+      respondWithError,
+    )
   })
-  answer({ runs: [] })
+  respond({ runs: [] })
 } catch (error) {
-  failed(error)
+  respondWithError(error)
 }

@@ -6,9 +6,9 @@
 import { nearest } from '../lib/nearest.ts'
 import type { CommandSpec } from './specs/command.ts'
 import { COMMANDS } from './specs/commands.ts'
-import { NODE } from './specs/options.ts'
+import { CONNECTION_OPTIONS } from './specs/options.ts'
 
-interface Found {
+interface CommandMatch {
   readonly spec: CommandSpec
   /** The number of arguments that make up the command name. */
   readonly taken: number
@@ -35,7 +35,7 @@ const NAMES: readonly Name[] = COMMANDS.flatMap(spec =>
 ).sort((a, b) => b.words.length - a.words.length)
 
 /** Hints for words that could mean several commands. The CLI does not guess, because some commands are irreversible. */
-const OPEN: Readonly<Record<string, string>> = {
+const AMBIGUOUS_COMMAND_HINTS: Readonly<Record<string, string>> = {
   start:
     'use `carillon up` to start a node, `trigger ID` to run a task now, or `resume ID` to resume a paused task',
   stop: 'use `carillon pause ID` or `cancel ID` to stop a task, and Ctrl-C or SIGTERM to stop a node',
@@ -45,20 +45,20 @@ const OPEN: Readonly<Record<string, string>> = {
 }
 
 /** Finds the command named by the first arguments. */
-export function commandOf(words: readonly string[]): Found | undefined {
-  for (const isSame of [(a: string, b: string) => a === b, isOtherNumber])
+export function findCommand(words: readonly string[]): CommandMatch | undefined {
+  for (const isSame of [(a: string, b: string) => a === b, equalsIgnoringPlural])
     for (const { spec, words: name, flags } of NAMES)
       if (name.every((part, i) => isSame(part, words[i] ?? ''))) return { spec, taken: name.length, flags }
   return undefined
 }
 
 /** Treats singular and plural forms, such as 'log' and 'logs', as equal. */
-function isOtherNumber(a: string, b: string): boolean {
+function equalsIgnoringPlural(a: string, b: string): boolean {
   return a === b || (b.length > 2 && a.replace(/s$/, '') === b.replace(/s$/, ''))
 }
 
 /** Returns the aliases that start with `typed`, for shell completion. Returns none if a command name matches. */
-export function otherNames(typed: string): ReadonlyArray<readonly [name: string, summary: string]> {
+export function matchingAliases(typed: string): ReadonlyArray<readonly [name: string, summary: string]> {
   if (typed === '' || COMMANDS.some(({ name }) => name.startsWith(typed))) return []
   return NAMES.flatMap(({ spec, words: [first = '', second] }) =>
     second === undefined && first.startsWith(typed) ? [[first, spec.summary] as const] : [],
@@ -69,14 +69,14 @@ export function otherNames(typed: string): ReadonlyArray<readonly [name: string,
  * Rewrites the arguments for the parser: resolves aliases, moves flags after the command name, and turns `help` into
  * `--help`.
  */
-export function plainLine(argv: readonly string[]): readonly string[] {
-  const lead = leadOf(argv)
+export function normalizeArgv(argv: readonly string[]): readonly string[] {
+  const lead = leadingFlags(argv)
   const rest = argv.slice(lead.length)
   const [first = ''] = rest
   if (first === 'version' || first === '-v') return ['--version']
-  if (first === 'help' || first === '--help' || first === '-h') return helpLine(rest.slice(1))
-  const found = commandOf(rest)
-  if (found === undefined) return withGroup(argv)
+  if (first === 'help' || first === '--help' || first === '-h') return helpArgv(rest.slice(1))
+  const found = findCommand(rest)
+  if (found === undefined) return normalizeGroup(argv)
   const name = found.spec.name.split(' ')
   const behind = rest.slice(found.taken)
   const end = behind.indexOf('--')
@@ -84,11 +84,11 @@ export function plainLine(argv: readonly string[]): readonly string[] {
   return [...name, ...found.flags, ...lead, ...behind]
 }
 
-function helpLine(words: readonly string[]): readonly string[] {
+function helpArgv(words: readonly string[]): readonly string[] {
   if (words[0] === 'help' || words[0] === 'version') return ['--help']
-  const found = commandOf(words)
+  const found = findCommand(words)
   if (found !== undefined) return [...found.spec.name.split(' '), '--help']
-  const [group] = withGroup(words)
+  const [group] = normalizeGroup(words)
   // Pass an unknown name on without `--help`, so that the parser suggests the correct name.
   return group === undefined || group.startsWith('-')
     ? ['--help']
@@ -98,11 +98,11 @@ function helpLine(words: readonly string[]): readonly string[] {
 }
 
 /** Returns the connection flags before the command name. Other tools put them there, as in `docker --host ... ps`. */
-function leadOf(argv: readonly string[]): readonly string[] {
+function leadingFlags(argv: readonly string[]): readonly string[] {
   let at = 0
   while (argv[at]?.startsWith('--') === true) {
     const [flag] = (argv[at] as string).split('=')
-    const option = NODE.find(({ flags }) => flags.split(' ')[0] === flag)
+    const option = CONNECTION_OPTIONS.find(({ flags }) => flags.split(' ')[0] === flag)
     if (option === undefined) return []
     at += option.flags.includes('<') && flag === argv[at] ? 2 : 1
   }
@@ -114,10 +114,10 @@ function isGroup(word: string): boolean {
 }
 
 /** Normalizes the name of a command group when its subcommand is missing or unknown. */
-function withGroup(argv: readonly string[]): readonly string[] {
+function normalizeGroup(argv: readonly string[]): readonly string[] {
   const [first = ''] = argv
   const group = COMMANDS.map(({ name }) => name.split(' ')).find(
-    ([word = '', second]) => second !== undefined && isOtherNumber(word, first),
+    ([word = '', second]) => second !== undefined && equalsIgnoringPlural(word, first),
   )
   return group === undefined ? argv : [group[0] as string, ...argv.slice(1)]
 }
@@ -125,9 +125,9 @@ function withGroup(argv: readonly string[]): readonly string[] {
 /**
  * Returns a hint for an unknown command. `hasSuggestion` is true if the parser has already suggested a similar command.
  */
-export function instead(word: string, isKnown: boolean): string | undefined {
-  if (Object.hasOwn(OPEN, word)) return OPEN[word]
-  if (isKnown) return undefined
+export function suggestCommand(word: string, hasSuggestion: boolean): string | undefined {
+  if (Object.hasOwn(AMBIGUOUS_COMMAND_HINTS, word)) return AMBIGUOUS_COMMAND_HINTS[word]
+  if (hasSuggestion) return undefined
   const near = nearest(
     word,
     NAMES.map(({ words }) => words[0] as string),

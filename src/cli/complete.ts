@@ -8,16 +8,16 @@
  */
 
 import { EXIT } from './arguments.ts'
-import { commandOf, otherNames } from './command-names.ts'
-import { CommandContext, type World } from './context.ts'
+import { findCommand, matchingAliases } from './command-names.ts'
+import { type CliEnvironment, CommandContext } from './context.ts'
 import { findNode } from './find-node.ts'
 import { type Completion, Flags, longFlag, type OptionSpec } from './flags.ts'
 import type { RemoteNode } from './remote.ts'
 import type { CommandSpec } from './specs/command.ts'
 import { COMMANDS, groupSummary } from './specs/commands.ts'
-import { NODE } from './specs/options.ts'
+import { CONNECTION_OPTIONS } from './specs/options.ts'
 
-const LIMIT_MS = 300
+const NODE_TIMEOUT_MS = 300
 const CANDIDATES_MAX = 500
 const TASKS_READ_MAX = 5000
 
@@ -33,44 +33,44 @@ const NONE: Candidates = { values: [], paths: 'none' }
  * Runs the hidden command `carillon complete -- <words>`. The words are those after `carillon`, up to the word at the
  * cursor.
  */
-export async function runComplete(words: readonly string[], world: World): Promise<number> {
+export async function runComplete(words: readonly string[], world: CliEnvironment): Promise<number> {
   const context = new CommandContext(world, false)
   const { values, paths } = await candidatesOf(words, (kind, typed) =>
-    fromNode(context, kind, typed, words).catch(() => []),
+    fetchCandidates(context, kind, typed, words).catch(() => []),
   )
-  for (const [value, text] of values.slice(0, CANDIDATES_MAX)) await context.say(`${value}\t${text}`)
-  await context.say(`:${paths}`)
+  for (const [value, text] of values.slice(0, CANDIDATES_MAX)) await context.print(`${value}\t${text}`)
+  await context.print(`:${paths}`)
   return EXIT.done
 }
 
-type AskNode = (kind: 'task' | 'handler', typed: string) => Promise<readonly (readonly [string, string])[]>
+type QueryNode = (kind: 'task' | 'handler', typed: string) => Promise<readonly (readonly [string, string])[]>
 
-export async function candidatesOf(words: readonly string[], ask: AskNode): Promise<Candidates> {
+export async function candidatesOf(words: readonly string[], queryNode: QueryNode): Promise<Candidates> {
   const typed = words.at(-1) ?? ''
   const before = words.slice(0, -1)
-  if (before[0] === 'help') return firstWords(before.slice(1), typed)
-  const found = commandOf(before)
-  if (found === undefined) return firstWords(before, typed)
+  if (before[0] === 'help') return commandCandidates(before.slice(1), typed)
+  const found = findCommand(before)
+  if (found === undefined) return commandCandidates(before, typed)
   const { spec, taken } = found
   const rest = before.slice(taken)
   const assigned = /^(--[a-z-]+)=(.*)$/s.exec(typed)
   if (assigned !== null) {
     const option = optionOf(spec, assigned[1] as string)
     if (option === undefined) return NONE
-    const found = await valuesOf(option, assigned[2] as string, ask)
+    const found = await valuesOf(option, assigned[2] as string, queryNode)
     return { ...found, values: found.values.map(([value, text]) => [`${assigned[1]}=${value}`, text]) }
   }
   const last = rest.at(-1)
   const open = last === undefined ? undefined : optionOf(spec, last)
-  if (open !== undefined && takesValue(open)) return valuesOf(open, typed, ask)
+  if (open !== undefined && takesValue(open)) return valuesOf(open, typed, queryNode)
   if (typed.startsWith('-')) return optionsOf(spec, rest, typed)
-  const position = positionals(spec, rest)
+  const position = countPositionals(spec, rest)
   const word = spec.words[position] ?? (spec.words.at(-1)?.many === true ? spec.words.at(-1) : undefined)
-  if (word !== undefined) return valuesOf(word, typed, ask)
+  if (word !== undefined) return valuesOf(word, typed, queryNode)
   return typed === '' ? optionsOf(spec, rest, '--') : NONE
 }
 
-function firstWords(before: readonly string[], typed: string): Candidates {
+function commandCandidates(before: readonly string[], typed: string): Candidates {
   const [group] = before
   if (typed.startsWith('-') && group === undefined) {
     const own = [
@@ -87,7 +87,7 @@ function firstWords(before: readonly string[], typed: string): Candidates {
   }
   if (group === undefined) {
     values.set('help', 'show help and examples').set('version', 'print the version')
-    for (const [name, summary] of otherNames(typed)) values.set(name, summary)
+    for (const [name, summary] of matchingAliases(typed)) values.set(name, summary)
   }
   return { values: [...values].filter(([word]) => word.startsWith(typed)), paths: 'none' }
 }
@@ -111,7 +111,7 @@ function optionsOf(spec: CommandSpec, used: readonly string[], typed: string): C
 }
 
 /** The number of words that are neither options nor their values. */
-function positionals(spec: CommandSpec, words: readonly string[]): number {
+function countPositionals(spec: CommandSpec, words: readonly string[]): number {
   let count = 0
   for (let i = 0; i < words.length; i++) {
     const word = words[i] as string
@@ -125,13 +125,13 @@ function positionals(spec: CommandSpec, words: readonly string[]): number {
 async function valuesOf(
   of: { readonly choices?: readonly string[]; readonly completion?: Completion; readonly text: string },
   typed: string,
-  ask: AskNode,
+  queryNode: QueryNode,
 ): Promise<Candidates> {
   const { choices, completion: kind, text } = of
   if (kind === 'file' || kind === 'directory') return { values: [], paths: kind }
   const all =
     kind === 'task' || kind === 'handler'
-      ? await ask(kind, typed)
+      ? await queryNode(kind, typed)
       : (kind === 'zone' ? ['UTC', ...Intl.supportedValuesOf('timeZone')] : (choices ?? [])).map(
           each => [each, kind === 'zone' ? 'time zone' : text] as const,
         )
@@ -139,7 +139,7 @@ async function valuesOf(
 }
 
 /** Returns the candidates that the node sends within the timeout. The timeout starts after the client has loaded. */
-async function fromNode(
+async function fetchCandidates(
   context: CommandContext,
   kind: 'task' | 'handler',
   typed: string,
@@ -150,8 +150,8 @@ async function fromNode(
   context.flags = nodeFlags(words)
   const node = await findNode(context, { waits: false })
   const found: (readonly [string, string])[] = []
-  const asked = kind === 'handler' ? addHandlers(node, found) : addTasks(node, typed, found)
-  await Promise.race([asked, context.world.sleep(LIMIT_MS)])
+  const request = kind === 'handler' ? addHandlers(node, found) : addTasks(node, typed, found)
+  await Promise.race([request, context.world.sleep(NODE_TIMEOUT_MS)])
   return [...found]
 }
 
@@ -178,5 +178,9 @@ function nodeFlags(words: readonly string[]): Flags {
     const at = words.indexOf(flag)
     return at >= 0 ? words[at + 1] : words.find(word => word.startsWith(`${flag}=`))?.slice(flag.length + 1)
   }
-  return new Flags(NODE, { url: value('--url'), tokenFile: value('--token-file'), data: value('--data') })
+  return new Flags(CONNECTION_OPTIONS, {
+    url: value('--url'),
+    tokenFile: value('--token-file'),
+    data: value('--data'),
+  })
 }

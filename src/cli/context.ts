@@ -9,9 +9,9 @@ import { styleText } from 'node:util'
 import { isCarillonError } from '../errors.ts'
 import { redact } from '../lib/redact.ts'
 import { printable, textOfFile } from '../lib/text.ts'
-import { CliError, EXIT, wrongUse } from './arguments.ts'
+import { CliError, EXIT, usageError } from './arguments.ts'
 import { type Flag, Flags } from './flags.ts'
-import type { Nodes } from './remote.ts'
+import type { NodeConnector } from './remote.ts'
 
 interface Output {
   /** Returns false if the caller should wait for the 'drain' event. */
@@ -22,7 +22,7 @@ interface Output {
 }
 
 /** The process and machine facilities that the CLI uses. Tests substitute their own. */
-export interface World {
+export interface CliEnvironment {
   readonly stdout: Output
   readonly stderr: Output
   readonly stdin: AsyncIterable<string | Uint8Array> & { readonly isTTY?: boolean | undefined }
@@ -32,7 +32,7 @@ export interface World {
   readonly zone: string
   /** The reason why the time zone could not be determined, if UTC is used as a fallback. */
   readonly zoneDoubt?: string | undefined
-  readonly nodes: Nodes
+  readonly nodes: NodeConnector
   readonly sleep: (ms: number) => Promise<void>
   /** Called when the output pipe is closed, as in `carillon up | head`. Without this callback, the process exits. */
   onBrokenPipe?: (() => void) | undefined
@@ -55,14 +55,14 @@ const STDIN_BYTES_MAX = 256 * 1024 * 1024
 const NODE_FLAGS: readonly Flag[] = ['--data', '--url', '--token-file', '--join', '--mesh']
 
 export class CommandContext {
-  readonly world: World
+  readonly world: CliEnvironment
   readonly json: boolean
   readonly #outColour: boolean
   readonly #errColour: boolean
-  readonly #ends: (() => Promise<void>)[] = []
+  readonly #cleanups: (() => Promise<void>)[] = []
   flags = new Flags()
 
-  constructor(world: World, json: boolean) {
+  constructor(world: CliEnvironment, json: boolean) {
     this.world = world
     this.json = json
     this.#outColour = hasColour(world.stdout, world.env)
@@ -84,24 +84,24 @@ export class CommandContext {
   }
 
   /** Registers a cleanup function to run when the command ends. */
-  atEnd(close: () => Promise<void>): void {
-    this.#ends.push(close)
+  addCleanup(close: () => Promise<void>): void {
+    this.#cleanups.push(close)
   }
 
   async end(): Promise<void> {
     // Ignore cleanup errors, because the command has already reported its outcome.
-    for (const close of this.#ends.splice(0)) await close().catch(() => undefined)
+    for (const close of this.#cleanups.splice(0)) await close().catch(() => undefined)
   }
 
   /**
    * Adds the current connection flags to each command quoted in a hint. For example, `carillon ls` becomes `carillon ls
    * --data DIR`.
    */
-  aimed(advice: string): string {
+  withConnectionFlags(advice: string): string {
     const flagsOf = (flags: readonly Flag[]): string =>
       flags
         .flatMap(flag =>
-          [this.flags.given.get(flag) ?? []].flat().map(value => ` ${flag} ${shellWord(String(value))}`),
+          [this.flags.given.get(flag) ?? []].flat().map(value => ` ${flag} ${shellQuote(String(value))}`),
         )
         .join('')
     return advice.replace(/`(carillon (?!help )(\w+)(?![^`]*--(?:help|data))[^`]*)`/g, (_, command, name) => {
@@ -111,20 +111,20 @@ export class CommandContext {
   }
 
   /** Prints one or more lines on stdout, respecting backpressure. */
-  async say(text: string): Promise<void> {
+  async print(text: string): Promise<void> {
     const { stdout } = this.world
     if (stdout.write(`${text}\n`) || stdout.once === undefined) return
     await new Promise<void>(resolve => stdout.once?.('drain', resolve))
   }
 
   /** Prints human-readable text. Prints nothing with `--json`. */
-  async tell(text: string): Promise<void> {
-    if (!this.json) await this.say(text)
+  async printUnlessJson(text: string): Promise<void> {
+    if (!this.json) await this.print(text)
   }
 
   /** Prints a value as one line of JSON. */
-  async data(value: unknown): Promise<void> {
-    await this.say(JSON.stringify(value))
+  async printJson(value: unknown): Promise<void> {
+    await this.print(JSON.stringify(value))
   }
 
   /** Prints a line on stderr, with secrets redacted. */
@@ -138,7 +138,7 @@ export class CommandContext {
 
   /** Reports the error that ended the command, in one line, and returns the exit code. */
   fail(error: unknown): number {
-    const { code, message, exit } = faultOf(error)
+    const { code, message, exit } = toCliFailure(error)
     const { stderr, env } = this.world
     if (this.json) stderr.write(`${JSON.stringify({ error: { code, message } })}\n`)
     else {
@@ -155,8 +155,8 @@ export class CommandContext {
    * name.
    */
   async read(path: string, what: string, decode = textOfFile): Promise<string> {
-    if (path === '-') return decode(await this.readInput(what), `${what} on stdin`)
-    const bytes = await readFile(path).catch(error => Promise.reject(unreadable(error, path, what)))
+    if (path === '-') return decode(await this.readStdin(what), `${what} on stdin`)
+    const bytes = await readFile(path).catch(error => Promise.reject(unreadableFileError(error, path, what)))
     return decode(bytes, `${what} ${path}`)
   }
 
@@ -175,14 +175,14 @@ export class CommandContext {
   }
 
   /** Reads stdin to its end. */
-  async readInput(what: string): Promise<Buffer> {
+  async readStdin(what: string): Promise<Buffer> {
     const chunks: Buffer[] = []
     let bytes = 0
     for await (const chunk of this.world.stdin) {
       const buffer = Buffer.from(chunk as Uint8Array)
       bytes += buffer.length
       if (bytes > STDIN_BYTES_MAX)
-        throw wrongUse(
+        throw usageError(
           `Cannot read ${what} from stdin: it exceeds ${STDIN_BYTES_MAX} bytes. Pass a file instead.`,
         )
       chunks.push(buffer)
@@ -192,29 +192,29 @@ export class CommandContext {
 }
 
 /** Creates the usage error for a file that cannot be read, including a remedy. */
-export function unreadable(error: unknown, path: string, what: string): CliError {
+export function unreadableFileError(error: unknown, path: string, what: string): CliError {
   const { code, message } = error as NodeJS.ErrnoException
   const looksLikeSecret = /^[\w+,-]{24,}$|^[\w+/,=]{24,}=$/.test(path)
   if (code === 'ENOENT' && /key|token/.test(what) && looksLikeSecret)
-    return wrongUse(
+    return usageError(
       `Cannot find ${what}. You seem to have passed the secret itself instead of a file path. Pass the path of a file that contains the secret.`,
     )
   const named = `${what} ${path}`
-  if (code === 'ENOENT') return wrongUse(`Cannot find ${named}. Check the path.`)
-  if (code === 'EISDIR') return wrongUse(`Cannot read ${named}: it is a directory. Pass a file.`)
+  if (code === 'ENOENT') return usageError(`Cannot find ${named}. Check the path.`)
+  if (code === 'EISDIR') return usageError(`Cannot read ${named}: it is a directory. Pass a file.`)
   if (code === 'EACCES' || code === 'EPERM')
-    return wrongUse(`No permission to read ${named}. Make the file readable by the current user.`)
-  return wrongUse(`Cannot read ${named}: ${message}`)
+    return usageError(`No permission to read ${named}. Make the file readable by the current user.`)
+  return usageError(`Cannot read ${named}: ${message}`)
 }
 
-interface Fault {
+interface CliFailure {
   readonly code: string
   readonly message: string
   readonly exit: number
 }
 
 /** Converts any error to a code, a one-line message and an exit code. */
-export function faultOf(error: unknown): Fault {
+export function toCliFailure(error: unknown): CliFailure {
   if (error instanceof CliError)
     return { code: error.code, message: oneLine(error.message), exit: error.exit }
   if (isCarillonError(error)) {
@@ -235,12 +235,12 @@ function oneLine(text: string): string {
   )
 }
 
-export function shellWord(text: string): string {
+export function shellQuote(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`
 }
 
 /** Colour is on for terminals. NO_COLOR disables it, and FORCE_COLOR enables it for other outputs. */
-export function hasColour(output: Output, env: World['env']): boolean {
+export function hasColour(output: Output, env: CliEnvironment['env']): boolean {
   if ((env.NO_COLOR ?? '') !== '') return false
   if (env.FORCE_COLOR !== undefined) return env.FORCE_COLOR !== '0' && env.FORCE_COLOR !== 'false'
   return output.isTTY === true && env.TERM !== 'dumb'
@@ -250,14 +250,14 @@ export function hasColour(output: Output, env: World['env']): boolean {
  * Streams a JSON array with one item per line. Consumers can parse it whole or line by line, and the list is never held
  * in memory.
  */
-export async function sayJsonArray(
+export async function printJsonArray(
   context: CommandContext,
   items: AsyncIterable<object> | Iterable<object>,
 ): Promise<void> {
   let before = ''
   for await (const item of items) {
-    await context.say(before === '' ? '[' : `${before},`)
+    await context.print(before === '' ? '[' : `${before},`)
     before = JSON.stringify(item)
   }
-  await context.say(before === '' ? '[]' : `${before}\n]`)
+  await context.print(before === '' ? '[]' : `${before}\n]`)
 }

@@ -13,19 +13,19 @@ import { join } from 'node:path'
 import { slotPath } from '../adapters/stores/slots.ts'
 import { redactUrl } from '../lib/redact.ts'
 import { textOfFile } from '../lib/text.ts'
-import { CliError, EXIT, wrongUse } from './arguments.ts'
-import { type CommandContext, unreadable } from './context.ts'
+import { CliError, EXIT, usageError } from './arguments.ts'
+import { type CommandContext, unreadableFileError } from './context.ts'
 import type { RemoteNode } from './remote.ts'
 
-const DATA_DIR = './carillon-data'
+const DEFAULT_DATA_DIR = './carillon-data'
 const TIMEOUT_MS = 30_000
 /** A node that opened its data directory less than this long ago may still be starting its HTTP API. */
-const START_MS = 10_000
-const LOOK_AGAIN_MS = 100
+const API_STARTUP_MS = 10_000
+const POLL_INTERVAL_MS = 100
 /** The number of polls to wait for a node that was launched together with this command to open its directory. */
-const BOOT_LOOKS = 10
+const STARTUP_POLLS = 10
 /** After this many polls, the command prints what it is waiting for. */
-const TOLD_AFTER = 10
+const POLLS_BEFORE_NOTICE = 10
 
 interface FindOptions {
   /** `one` means that the command acts on a specific node and not on the whole mesh. */
@@ -46,8 +46,8 @@ export async function findNode(
   const { flags } = context
   const { nodes, env } = context.world
   const join = flags.list('--join')
-  if (join !== undefined) return throughMesh(context, join)
-  if (flags.has('--mesh')) throw wrongUse('--mesh requires --join.')
+  if (join !== undefined) return connectViaMesh(context, join)
+  if (flags.has('--mesh')) throw usageError('--mesh requires --join.')
   const url = (flags.text('--url') ?? env.CARILLON_URL)?.trim() || undefined
   if (url !== undefined) {
     checkUrl(url, flags.has('--url') ? '--url' : 'CARILLON_URL')
@@ -55,25 +55,25 @@ export async function findNode(
   }
   const dataDir = dataDirOf(context)
   const isGiven = flags.has('--data') || withoutLineEnd(env.CARILLON_DATA) !== undefined
-  const api = await runningApi(context, dataDir, isGiven, { whose, waits })
+  const api = await waitForApi(context, dataDir, isGiven, { whose, waits })
   const token = (await flags.read('--token-file', readToken)) ?? api.token
   return nodes.connect({ url: api.url, token, timeoutMs: TIMEOUT_MS })
 }
 
-async function throughMesh(context: CommandContext, join: readonly string[]): Promise<RemoteNode> {
+async function connectViaMesh(context: CommandContext, join: readonly string[]): Promise<RemoteNode> {
   const { nodes, env } = context.world
   const { flags } = context
   const isNodeNamed = flags.has('--url') || flags.has('--token-file') || flags.has('--data')
-  if (isNodeNamed) throw wrongUse('--join cannot be combined with --url, --token-file or --data.')
-  const node = await nodes.join({ join, mesh: accessOf(flags.text('--mesh'), env) })
-  context.atEnd(async () => node.close?.())
+  if (isNodeNamed) throw usageError('--join cannot be combined with --url, --token-file or --data.')
+  const node = await nodes.join({ join, mesh: meshCredentials(flags.text('--mesh'), env) })
+  context.addCleanup(async () => node.close?.())
   return node
 }
 
 /**
  * Returns the mesh name and secret. The secret comes from the environment, because other users can see command lines.
  */
-function accessOf(
+function meshCredentials(
   name: string | undefined,
   env: Readonly<Record<string, string | undefined>>,
 ): { readonly name?: string; readonly secret?: string } {
@@ -82,7 +82,7 @@ function accessOf(
 }
 
 export function dataDirOf(context: CommandContext): string {
-  return context.flags.text('--data') ?? withoutLineEnd(context.world.env.CARILLON_DATA) ?? DATA_DIR
+  return context.flags.text('--data') ?? withoutLineEnd(context.world.env.CARILLON_DATA) ?? DEFAULT_DATA_DIR
 }
 
 /** A variable that comes from a Windows file or from `echo` may end with a line break. */
@@ -95,11 +95,11 @@ function checkUrl(url: string, from: string): void {
   const isAddress = parsed !== null && /^https?:$/.test(parsed.protocol)
   // This message must not repeat the URL, which contains credentials.
   if (isAddress && (parsed.username !== '' || parsed.password !== ''))
-    throw wrongUse(
+    throw usageError(
       `${from} must not contain a user name or password. Pass the API token with --token-file or CARILLON_TOKEN.`,
     )
   if (isAddress && parsed.search === '' && parsed.hash === '') return
-  throw wrongUse(`${from} is '${redactUrl(url)}'. Expected the URL of a node, like http://127.0.0.1:7410.`)
+  throw usageError(`${from} is '${redactUrl(url)}'. Expected the URL of a node, like http://127.0.0.1:7410.`)
 }
 
 async function tokenFor(context: CommandContext, url: string): Promise<string | undefined> {
@@ -118,7 +118,9 @@ async function tokenFor(context: CommandContext, url: string): Promise<string | 
 }
 
 async function readToken(path: string): Promise<string> {
-  const bytes = await readFile(path).catch(error => Promise.reject(unreadable(error, path, 'the token file')))
+  const bytes = await readFile(path).catch(error =>
+    Promise.reject(unreadableFileError(error, path, 'the token file')),
+  )
   const token = textOfFile(bytes, `the token file ${path}`).trim()
   if (token !== '') return token
   throw new CliError(
@@ -129,32 +131,36 @@ async function readToken(path: string): Promise<string> {
 }
 
 /** Returns the API of the node that has the directory open, or throws an error that explains why there is none. */
-async function runningApi(
+async function waitForApi(
   context: CommandContext,
   dataDir: string,
   isGiven: boolean,
   { whose, waits }: Required<FindOptions>,
 ): Promise<Api> {
   const start = `Start a node with \`carillon up${isGiven ? ` --data ${dataDir}` : ''}\`, or connect to one with --url.`
-  for (let looks = 0; ; looks++) {
-    const found = await apiOf(context, dataDir, whose)
+  for (let polls = 0; ; polls++) {
+    const found = await findLiveApi(context, dataDir, whose)
     if (found instanceof Object) return found
     const directories = [dataDir, ...(await slotsOf(dataDir))]
     const isStarting = await isAnyStarting(context, directories)
     if (!isStarting)
       for (const directory of directories) {
-        const why = await whyNoApi(context, directory)
+        const why = await explainMissingApi(context, directory)
         if (why !== undefined) throw why
       }
-    if (!waits || (!isStarting && looks >= BOOT_LOOKS)) throw unreachable(`${found} ${start}`)
-    if (looks === TOLD_AFTER && !context.json)
+    if (!waits || (!isStarting && polls >= STARTUP_POLLS)) throw unreachable(`${found} ${start}`)
+    if (polls === POLLS_BEFORE_NOTICE && !context.json)
       context.warn(`carillon: A node is starting in ${dataDir}. Waiting for its HTTP API.`)
-    await context.world.sleep(LOOK_AGAIN_MS)
+    await context.world.sleep(POLL_INTERVAL_MS)
   }
 }
 
 /** Returns the running node's API, or a message if no node is running in the directory. */
-async function apiOf(context: CommandContext, dataDir: string, whose: 'any' | 'one'): Promise<Api | string> {
+async function findLiveApi(
+  context: CommandContext,
+  dataDir: string,
+  whose: 'any' | 'one',
+): Promise<Api | string> {
   const { nodes } = context.world
   const found = await stat(dataDir).catch((error: NodeJS.ErrnoException) => error)
   if (found instanceof Error) {
@@ -188,13 +194,13 @@ async function isAnyStarting(
     if (owner === undefined || owner.host !== hostname() || !world.nodes.isAlive(owner.pid, undefined))
       continue
     const openMs = now - owner.startedAt
-    if (openMs >= 0 && openMs < START_MS) return true
+    if (openMs >= 0 && openMs < API_STARTUP_MS) return true
   }
   return false
 }
 
 /** Explains why the node that has the directory open cannot be reached. Returns undefined if no node has it open. */
-async function whyNoApi({ world }: CommandContext, dataDir: string): Promise<CliError | undefined> {
+async function explainMissingApi({ world }: CommandContext, dataDir: string): Promise<CliError | undefined> {
   const { nodes } = world
   const api = await nodes.findApi(dataDir).catch(() => undefined)
   const owner = await ownerOf(dataDir)
@@ -238,7 +244,7 @@ async function slotApi(
   if (others.length === 0) return first.api
   const rest = others.map(({ path }) => path).join(' and ')
   if (whose === 'one')
-    throw wrongUse(`Nodes are running in ${first.path} and ${rest}. Select one with --data.`)
+    throw usageError(`Nodes are running in ${first.path} and ${rest}. Select one with --data.`)
   if (!context.json)
     context.warn(
       `carillon: Using the node in ${first.path}. ${others.length > 1 ? 'Other nodes are' : 'Another node is'} running in ${rest}.`,

@@ -4,7 +4,7 @@
  */
 
 import type { AnySchema } from '../model/task/options/schema.ts'
-import { durationOf, jsonOf, numberOf } from './arguments.ts'
+import { parseDurationArg, parseIntegerArg, parseJsonArg } from './arguments.ts'
 
 /** The kind of value that shell completion offers for an argument. */
 export type Completion = 'file' | 'directory' | 'task' | 'handler' | 'zone'
@@ -30,16 +30,16 @@ export interface OptionSpec {
 }
 
 /** The parsed flag values, keyed by long name in camel case. */
-export type Values = Readonly<Record<string, string | boolean | readonly string[] | undefined>>
+export type FlagValues = Readonly<Record<string, string | boolean | readonly string[] | undefined>>
 
 export type Flag = `--${string}`
 
 export class Flags {
   readonly #specs: readonly OptionSpec[]
   /** The flags that the user passed, in command-line order. */
-  readonly given: ReadonlyMap<Flag, Values[string]>
+  readonly given: ReadonlyMap<Flag, FlagValues[string]>
 
-  constructor(specs: readonly OptionSpec[] = [], values: Values = {}) {
+  constructor(specs: readonly OptionSpec[] = [], values: FlagValues = {}) {
     this.#specs = specs
     this.given = new Map(Object.entries(values).map(([name, value]) => [flagOf(name), value]))
   }
@@ -48,7 +48,7 @@ export class Flags {
    * Returns the raw value, which is `true` for a flag passed without one. A flag and its deprecated alias share one
    * value.
    */
-  value(flag: Flag): Values[string] {
+  value(flag: Flag): FlagValues[string] {
     const spec = this.#specs.find(each => longFlag(each) === flag)
     if (spec === undefined) throw new Error(`the command has no flag ${flag}`)
     const current = spec.aliasOf ?? flag
@@ -83,24 +83,24 @@ export class Flags {
     return text === undefined ? undefined : parse(text, flag)
   }
 
-  number(flag: Flag, least: number, most: number): number | undefined {
-    return this.read(flag, text => numberOf(text, flag, least, most))
+  number(flag: Flag, min: number, max: number): number | undefined {
+    return this.read(flag, text => parseIntegerArg(text, flag, min, max))
   }
 
   /** Returns the duration in milliseconds. */
   duration(flag: Flag): number | undefined {
-    return this.read(flag, durationOf)
+    return this.read(flag, parseDurationArg)
   }
 
   json(flag: Flag): unknown {
-    return this.read(flag, jsonOf)
+    return this.read(flag, parseJsonArg)
   }
 
   /**
    * Builds an options object from the flags that have `sets`. Integers are checked against their schema's bounds, a
    * `<duration>` becomes milliseconds, and `parseTime` converts a `<time>`.
    */
-  options<Options>(instant: (flag: Flag) => unknown = flag => this.text(flag)): Options {
+  options<Options>(parseTime: (flag: Flag) => unknown = flag => this.text(flag)): Options {
     const options: Record<string, unknown> = {}
     for (const spec of this.#specs) {
       const flag = longFlag(spec)
@@ -109,7 +109,7 @@ export class Flags {
       let value: unknown = this.value(flag)
       if (type === 'integer') value = this.number(flag, minimum, maximum)
       else if (spec.flags.endsWith('<duration>')) value = this.duration(flag)
-      else if (spec.flags.endsWith('<time>')) value = instant(flag)
+      else if (spec.flags.endsWith('<time>')) value = parseTime(flag)
       const [name = '', part] = spec.sets.path
       options[name] = part === undefined ? value : { ...(options[name] as object), [part]: value }
     }

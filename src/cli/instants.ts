@@ -6,11 +6,11 @@
 
 import { isCarillonError } from '../errors.ts'
 import { parseDuration } from '../model/task/schedule/duration.ts'
-import { endOfDay, isLocalTime, noSuchDay, readInstant } from '../model/task/schedule/instant.ts'
+import { endOfDay, isLocalTime, nonexistentDateReason, readInstant } from '../model/task/schedule/instant.ts'
 import { DAY_MS, localFields } from '../model/task/schedule/zone.ts'
-import { wrongUse } from './arguments.ts'
+import { usageError } from './arguments.ts'
 
-interface InstantReference {
+interface TimeReference {
   readonly now: number
   /** The time zone for values that specify none. */
   readonly zone: string
@@ -28,39 +28,40 @@ const DAY = String.raw`(\d{4}-\d{2}-\d{2}|${[...NEAR_DAYS, ...WEEKDAYS].join('|'
 const CLOCK = String.raw`(\d{1,2})(?::([0-5]\d)(?::([0-5]\d))?)? ?(am|pm)?`
 const ZONE = String.raw`(?: ?(z|utc|gmt|[+-]\d{2}:?\d{2})| ?([a-z]+/[\w/+-]+))?`
 /** Matches values such as 'yesterday', '22:00', 'tomorrow 9am' and '2030-01-31 22:00 Europe/Paris'. */
-const NAMED = new RegExp(`^(?:${DAY})?(?:${CLOCK})?${ZONE}$`, 'i')
-const ALLOWED =
+const DAY_AND_TIME = new RegExp(`^(?:${DAY})?(?:${CLOCK})?${ZONE}$`, 'i')
+const EXPECTED_FORMATS =
   "a time like 2030-01-31T09:00, '2030-01-31 09:00', 22:00 or yesterday, or a relative time like 24h"
 
 /** Parses a time into epoch milliseconds. */
-export function instantOf(text: string, flag: string, reference: InstantReference): number {
+export function parseTimeArg(text: string, flag: string, reference: TimeReference): number {
   const value = text.trim().replace(/\s+/g, ' ')
   const { now, zone, side } = reference
   if (/^now$/i.test(value)) return now
-  const away = distanceOf(value, side)
-  if (away !== undefined) return now + away
+  const offsetMs = parseRelativeTime(value, side)
+  if (offsetMs !== undefined) return now + offsetMs
   try {
-    const named = namedInstant(value, flag, reference)
+    const named = parseDayAndTime(value, flag, reference)
     if (named !== undefined) return named
     // Arguments are always strings, so convert a numeric timestamp first.
     return readInstant(/^\d{9,}$/.test(value) ? Number(value) : value, flag, { tz: zone, now })
   } catch (error) {
     if (!isCarillonError(error)) throw error
-    const dayFault = noSuchDay(value)
+    const dayFault = nonexistentDateReason(value)
     // Keep the original message for time zones and timestamps. It explains, for example, that seconds must be given as
     // milliseconds.
-    throw wrongUse(
+    throw usageError(
       /^\d{9,}$/.test(value) || error.field === 'tz'
         ? error.message
-        : `${flag} is '${text}'${dayFault === undefined ? `. Expected ${ALLOWED}.` : `: ${dayFault}`}`,
+        : `${flag} is '${text}'${dayFault === undefined ? `. Expected ${EXPECTED_FORMATS}.` : `: ${dayFault}`}`,
     )
   }
 }
 
 /** Parses the inclusive end of a period. A date without a time means the end of that day. */
-export function lastInstantOf(text: string, flag: string, reference: InstantReference): number {
-  const at = instantOf(text, flag, reference)
-  const [, day, hour, , , , offset, tz = reference.zone] = NAMED.exec(text.trim().replace(/\s+/g, ' ')) ?? []
+export function parseEndTimeArg(text: string, flag: string, reference: TimeReference): number {
+  const at = parseTimeArg(text, flag, reference)
+  const [, day, hour, , , , offset, tz = reference.zone] =
+    DAY_AND_TIME.exec(text.trim().replace(/\s+/g, ' ')) ?? []
   if (day === undefined || hour !== undefined) return at
   return offset === undefined ? endOfDay(at, tz) : at + DAY_MS - 1
 }
@@ -69,12 +70,12 @@ export function lastInstantOf(text: string, flag: string, reference: InstantRefe
  * Returns a date such as '2030-01-31' if the text names a whole day, and undefined otherwise. A weekday name can mean
  * today.
  */
-export function dayOf(text: string, { now, zone }: InstantReference): string | undefined {
-  const [, day, hour] = NAMED.exec(text.trim()) ?? []
+export function parseDayArg(text: string, { now, zone }: TimeReference): string | undefined {
+  const [, day, hour] = DAY_AND_TIME.exec(text.trim()) ?? []
   if (day === undefined || hour !== undefined || day.length !== text.trim().length) return undefined
   const { year, month, day: today, weekday } = localFields(zone, now)
   const name = day.toLowerCase()
-  if (/^\d/.test(day)) return noSuchDay(day) === undefined ? day : undefined
+  if (/^\d/.test(day)) return nonexistentDateReason(day) === undefined ? day : undefined
   const days = NEAR_DAYS.includes(name)
     ? NEAR_DAYS.indexOf(name) - 1
     : (WEEKDAYS.indexOf(name) - weekday + 7) % 7
@@ -82,18 +83,19 @@ export function dayOf(text: string, { now, zone }: InstantReference): string | u
 }
 
 /** Returns true if the text is a local time, whose meaning depends on the time zone. */
-export function isOfZone(text: string): boolean {
-  const [match, day, , minute, , half, offset, zone] = NAMED.exec(text.trim()) ?? []
-  if (match === undefined || (day ?? minute ?? half) === undefined) return isLocalTime(text)
+export function dependsOnZone(text: string): boolean {
+  const [match, day, , minute, , meridiem, offset, zone] = DAY_AND_TIME.exec(text.trim()) ?? []
+  if (match === undefined || (day ?? minute ?? meridiem) === undefined) return isLocalTime(text)
   return (offset ?? zone) === undefined
 }
 
 /** Returns undefined if the text is neither a day nor a time of day. */
-function namedInstant(text: string, flag: string, reference: InstantReference): number | undefined {
-  const [, day, hour, minute, second = '00', half, offset, tz = reference.zone] = NAMED.exec(text) ?? []
+function parseDayAndTime(text: string, flag: string, reference: TimeReference): number | undefined {
+  const [, day, hour, minute, second = '00', meridiem, offset, tz = reference.zone] =
+    DAY_AND_TIME.exec(text) ?? []
   // A bare number is too ambiguous to be read as an hour.
-  if (day === undefined && (minute ?? half) === undefined) return undefined
-  const hours = hourOf(hour, half)
+  if (day === undefined && (minute ?? meridiem) === undefined) return undefined
+  const hours = hourOf(hour, meridiem)
   if (hours === undefined) return undefined
   const clock = `${hours}:${minute ?? '00'}:${second}`
   const { now, side, since } = reference
@@ -117,15 +119,15 @@ function namedInstant(text: string, flag: string, reference: InstantReference): 
 }
 
 /** Returns the two-digit hour on the 24-hour clock, or undefined if the hour is out of range. */
-function hourOf(text = '0', half: string | undefined): string | undefined {
+function hourOf(text = '0', meridiem: string | undefined): string | undefined {
   const hour = Number(text)
-  if (hour > (half === undefined ? 23 : 12)) return undefined
-  const hours = half === undefined ? hour : (hour % 12) + (/pm/i.test(half) ? 12 : 0)
+  if (hour > (meridiem === undefined ? 23 : 12)) return undefined
+  const hours = meridiem === undefined ? hour : (hour % 12) + (/pm/i.test(meridiem) ? 12 : 0)
   return String(hours).padStart(2, '0')
 }
 
 /** Parses '2 hours ago', 'in 10m', '+1h' or '-1h' into signed milliseconds. A bare '24h' takes its sign from `side`. */
-function distanceOf(text: string, side: InstantReference['side']): number | undefined {
+function parseRelativeTime(text: string, side: TimeReference['side']): number | undefined {
   const [, before, length = '', after] = /^(in |\+|-)?(.*?)( ago| from now)?$/i.exec(text) ?? []
   if (/^[\d-]+$/.test(length)) return undefined
   try {

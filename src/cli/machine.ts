@@ -5,12 +5,12 @@ import { isProcessAlive } from '../adapters/system/process-identity.ts'
 import { isCarillonError } from '../errors.ts'
 import { checkZone } from '../model/task/schedule/zone.ts'
 import { EXIT } from './arguments.ts'
-import type { World } from './context.ts'
-import type { Nodes } from './remote.ts'
+import type { CliEnvironment } from './context.ts'
+import type { NodeConnector } from './remote.ts'
 
-export function machine(): World {
+export function machine(): CliEnvironment {
   const { zone, doubt } = machineZone(process.env.TZ, Intl.DateTimeFormat().resolvedOptions().timeZone)
-  const world: World = {
+  const world: CliEnvironment = {
     stdout: process.stdout,
     stderr: process.stderr,
     stdin: process.stdin,
@@ -21,7 +21,7 @@ export function machine(): World {
     nodes: SYSTEM_NODES,
     sleep: ms => new Promise(resolve => void setTimeout(resolve, ms)),
   }
-  let isSaid = false
+  let isReported = false
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     const isNode = world.onBrokenPipe !== undefined
     if (error.code === 'EPIPE') {
@@ -30,8 +30,8 @@ export function machine(): World {
       return
     }
     // A node must survive an unwritable stdout, such as a log file on a full disk. It continues without output.
-    if (!isSaid) process.stderr.write(`carillon: Cannot write to stdout: ${error.message}\n`)
-    isSaid = true
+    if (!isReported) process.stderr.write(`carillon: Cannot write to stdout: ${error.message}\n`)
+    isReported = true
     if (!isNode) process.exit(EXIT.failed)
   })
   process.stderr.on('error', () => undefined)
@@ -84,7 +84,7 @@ function isZone(name: string): boolean {
 }
 
 /** Connects to real nodes. The clients load lazily, because help and previews do not need them. */
-export const SYSTEM_NODES: Nodes = {
+export const SYSTEM_NODES: NodeConnector = {
   async connect(address) {
     const { HttpNode } = await import('./http-node.ts')
     return new HttpNode(address)

@@ -7,14 +7,14 @@ import { TOKEN_PREFIX } from '../api/mesh-options.ts'
 import { CarillonError } from '../errors.ts'
 import { errorBody } from '../http/error-answers.ts'
 import * as failures from '../http/failures.ts'
-import { endWithin } from '../http/routes/runs.ts'
+import { waitForResult } from '../http/routes/runs.ts'
 import type { TaskOptions } from '../model/task/options/options.ts'
-import { pages } from '../model/task/options/run-filter.ts'
+import { paginate } from '../model/task/options/run-filter.ts'
 import type { RunView } from '../model/task/views.ts'
-import { wrongUse } from './arguments.ts'
-import type { MeshEntry, RemoteAnswer, RemoteNode } from './remote.ts'
+import { usageError } from './arguments.ts'
+import type { MeshJoinOptions, RemoteNode, RemoteScheduleResult } from './remote.ts'
 
-const NOT_BY_JOIN = "Run the command on that node's machine, without --join."
+const WITHOUT_JOIN_HINT = "Run the command on that node's machine, without --join."
 
 export class MeshClient extends LocalClient implements RemoteNode {
   readonly keys = new AccessKeys(this.settings, Date.now)
@@ -24,10 +24,10 @@ export class MeshClient extends LocalClient implements RemoteNode {
    * Rejects with the same errors as `createClient()`. With a join token the secret is ignored, because it may be set in
    * the environment for other commands.
    */
-  static async join({ join, mesh: { secret, ...mesh } }: MeshEntry): Promise<MeshClient> {
+  static async join({ join, mesh: { secret, ...mesh } }: MeshJoinOptions): Promise<MeshClient> {
     const isToken = join.some(each => each.startsWith(TOKEN_PREFIX))
     if (secret === undefined && !isToken)
-      throw wrongUse(
+      throw usageError(
         "--join needs the mesh secret. Set CARILLON_SECRET to the contents of the file MESH_SECRET in a member's data directory. Alternatively, pass --join a token from `carillon token`.",
       )
     return openClient(
@@ -36,29 +36,29 @@ export class MeshClient extends LocalClient implements RemoteNode {
     )
   }
 
-  async scheduleTasks(tasks: readonly object[], isByHand = false): Promise<readonly RemoteAnswer[]> {
-    const answers = await this.scheduleEach(tasks as readonly TaskOptions[], {}, isByHand ? 'cli' : undefined)
+  async scheduleTasks(tasks: readonly object[], isManual = false): Promise<readonly RemoteScheduleResult[]> {
+    const answers = await this.scheduleEach(tasks as readonly TaskOptions[], {}, isManual ? 'cli' : undefined)
     return answers.map(answer => (answer instanceof CarillonError ? errorBody(answer) : answer))
   }
 
   failures(filter: failures.FailureFilter = {}): Promise<failures.Failures> {
-    return failures.failuresOf(this, filter)
+    return failures.groupFailures(this, filter)
   }
 
   retryFailures(filter?: failures.RetryFilter, change?: RetryChange): AsyncGenerator<failures.Retried> {
-    return pages(after => failures.retryFailures(this, { ...filter, after }, change))
+    return paginate(after => failures.retryFailures(this, { ...filter, after }, change))
   }
 
   endWithin(id: string, waitMs: number): Promise<RunView | null> {
-    return endWithin(this, id, waitMs, this.#closing.signal)
+    return waitForResult(this, id, waitMs, this.#closing.signal)
   }
 
   override async recover(): Promise<never> {
-    throw wrongUse(`recover applies to one specific node. ${NOT_BY_JOIN}`)
+    throw usageError(`recover applies to one specific node. ${WITHOUT_JOIN_HINT}`)
   }
 
   override async drain(): Promise<never> {
-    throw wrongUse(`drain applies to one specific node. ${NOT_BY_JOIN}`)
+    throw usageError(`drain applies to one specific node. ${WITHOUT_JOIN_HINT}`)
   }
 
   override close(): Promise<void> {

@@ -6,10 +6,10 @@
 import { Argument, Command, CommanderError, Option } from 'commander'
 import { optionHint } from '../model/task/options/hints.ts'
 import { VERSION } from '../package-version.ts'
-import { EXIT, wrongUse } from './arguments.ts'
-import { instead, plainLine } from './command-names.ts'
-import { CommandContext, hasColour, type World } from './context.ts'
-import { Flags, flagOf, longFlag, type OptionSpec, type Values } from './flags.ts'
+import { EXIT, usageError } from './arguments.ts'
+import { normalizeArgv, suggestCommand } from './command-names.ts'
+import { type CliEnvironment, CommandContext, hasColour } from './context.ts'
+import { Flags, type FlagValues, flagOf, longFlag, type OptionSpec } from './flags.ts'
 import type { CommandSpec } from './specs/command.ts'
 import { COMMANDS, groupSummary } from './specs/commands.ts'
 import { COMMAND_GROUPS } from './specs/groups.ts'
@@ -29,17 +29,17 @@ const EXAMPLES = [
 const PROGRAM_TAIL = helpTail(EXAMPLES, HELP_TEXT + EXIT_TEXT)
 
 /** Runs a command line, given without the program name. Resolves with the exit code. */
-export async function runProgram(given: readonly string[], world: World): Promise<number> {
-  const argv = plainLine(given)
+export async function runProgram(given: readonly string[], world: CliEnvironment): Promise<number> {
+  const argv = normalizeArgv(given)
   const context = new CommandContext(world, isJson(argv))
   let exit: number = EXIT.done
-  const program = programOf(world, async (spec, words, values) => {
+  const program = buildProgram(world, async (spec, words, values) => {
     const action = await spec.load()
     context.flags = new Flags(spec.options, values)
     exit = await action(context, words)
   })
   try {
-    if (argv.length === 0) await context.say(program.helpInformation() + PROGRAM_TAIL)
+    if (argv.length === 0) await context.print(program.helpInformation() + PROGRAM_TAIL)
     else await program.parseAsync(argv, { from: 'user' })
     return exit
   } catch (error) {
@@ -47,16 +47,19 @@ export async function runProgram(given: readonly string[], world: World): Promis
     if (error.exitCode === 0) return EXIT.done
     // Commander reports a group without a subcommand as a request for help.
     const what = error.code === 'commander.help' ? 'missing subcommand' : plainMessage(error.message)
-    const asked = COMMANDS.map(({ name }) => name).find(name => `${argv.join(' ')} `.startsWith(`${name} `))
-    const longer = asked === undefined ? longerFor(argv[0]) : undefined
+    const commandName = COMMANDS.map(({ name }) => name).find(name =>
+      `${argv.join(' ')} `.startsWith(`${name} `),
+    )
+    const longer = commandName === undefined ? subcommandHint(argv[0]) : undefined
     if (longer !== undefined && !what.includes('(did you mean '))
-      return context.fail(wrongUse(`missing subcommand: use ${longer}; see \`carillon ${argv[0]} --help\``))
-    const see = `see \`carillon${asked === undefined ? '' : ` ${asked}`} --help\``
-    const ours = wordFor(what, asked, argv) ?? flagFor(what, asked) ?? commandFor(what)
-    const hint = quotesFor(what)
+      return context.fail(usageError(`missing subcommand: use ${longer}; see \`carillon ${argv[0]} --help\``))
+    const see = `see \`carillon${commandName === undefined ? '' : ` ${commandName}`} --help\``
+    const suggestion =
+      positionalIdHint(what, commandName, argv) ?? flagHint(what, commandName) ?? commandHint(what)
+    const hint = quotingHint(what)
     return context.fail(
-      wrongUse(
-        `${ours === undefined ? what : `${what.replace(/ \(did you .*/, '')}: ${ours}`}${hint}; ${see}`,
+      usageError(
+        `${suggestion === undefined ? what : `${what.replace(/ \(did you .*/, '')}: ${suggestion}`}${hint}; ${see}`,
       ),
     )
   } finally {
@@ -73,7 +76,7 @@ export function helpOf(name: string): string {
       return true
     },
   }
-  const program = programOf({ stdout: stream, stderr: stream, env: {} }, async () => undefined)
+  const program = buildProgram({ stdout: stream, stderr: stream, env: {} }, async () => undefined)
   const words = name === '' ? [] : name.split(' ')
   try {
     program.parse([...words, '--help'], { from: 'user' })
@@ -83,10 +86,10 @@ export function helpOf(name: string): string {
   return text.trimEnd()
 }
 
-type RunCommand = (spec: CommandSpec, words: readonly string[], values: Values) => Promise<void>
+type RunCommand = (spec: CommandSpec, words: readonly string[], values: FlagValues) => Promise<void>
 
-function programOf(world: Pick<World, 'stdout' | 'stderr' | 'env'>, call: RunCommand): Command {
-  const settle = (command: Command): Command =>
+function buildProgram(world: Pick<CliEnvironment, 'stdout' | 'stderr' | 'env'>, call: RunCommand): Command {
+  const configure = (command: Command): Command =>
     command
       .exitOverride()
       .helpOption('-h, --help', 'show help and examples')
@@ -100,7 +103,7 @@ function programOf(world: Pick<World, 'stdout' | 'stderr' | 'env'>, call: RunCom
         getOutHasColors: () => hasColour(world.stdout, world.env),
       })
       .showSuggestionAfterError()
-  const program = settle(new Command('carillon'))
+  const program = configure(new Command('carillon'))
     .description(ABOUT)
     .usage('<command> [options]')
     .configureHelp({ subcommandTerm: command => command.name() })
@@ -113,17 +116,17 @@ function programOf(world: Pick<World, 'stdout' | 'stderr' | 'env'>, call: RunCom
     const [first = '', second] = spec.name.split(' ')
     let parent = program
     if (second !== undefined) {
-      parent = groups.get(first) ?? settle(program.command(first)).description(groupSummary(first))
+      parent = groups.get(first) ?? configure(program.command(first)).description(groupSummary(first))
       groups.set(first, parent)
     }
-    const command = settle(parent.command(second ?? first))
+    const command = configure(parent.command(second ?? first))
       .summary(spec.summary)
       .description(
         spec.details === undefined
-          ? `${capital(spec.summary)}.`
-          : `${capital(spec.summary)}.\n\n${spec.details}`,
+          ? `${capitalize(spec.summary)}.`
+          : `${capitalize(spec.summary)}.\n\n${spec.details}`,
       )
-      .addHelpText('after', helpTail(spec.examples, otherNames(spec)))
+      .addHelpText('after', helpTail(spec.examples, aliasesText(spec)))
     for (const word of spec.words) {
       const name = word.many === true ? `${word.name}...` : word.name
       const argument = new Argument(word.optional === true ? `[${name}]` : `<${name}>`, word.text)
@@ -137,7 +140,7 @@ function programOf(world: Pick<World, 'stdout' | 'stderr' | 'env'>, call: RunCom
         .slice(0, -2)
         .flat()
         .filter(word => word !== undefined) as string[]
-      await call(spec, words, given.at(-2) as Values)
+      await call(spec, words, given.at(-2) as FlagValues)
     })
   }
   return program
@@ -164,7 +167,7 @@ function optionOf(spec: OptionSpec): Option {
     ])
   if (spec.once !== undefined)
     option.argParser<string>((value, before) => {
-      if (before !== undefined) throw wrongUse(`${longFlag(spec)} can be given only once. ${spec.once}`)
+      if (before !== undefined) throw usageError(`${longFlag(spec)} can be given only once. ${spec.once}`)
       return value
     })
   return option
@@ -176,17 +179,17 @@ function helpTail(examples: readonly string[], more = ''): string {
   return `\nExamples:\n${list}${more === '' ? '' : `\n\n${more}`}`
 }
 
-function otherNames({ also = [] }: CommandSpec): string {
+function aliasesText({ also = [] }: CommandSpec): string {
   const names = also.map(name => (name.includes(' --') ? name.replace(/ (--.*)$/, ' (with $1)') : name))
   return names.length === 0 ? '' : `Other names: ${names.join(', ')}`
 }
 
-function capital(text: string): string {
+function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1)
 }
 
 /** Lists the subcommands of a group with their arguments, for an error message. */
-function longerFor(first = ''): string | undefined {
+function subcommandHint(first = ''): string | undefined {
   const specs = COMMANDS.filter(({ name }) => name.startsWith(`${first} `))
   const texts = specs.map(({ name, words }) =>
     ['`carillon', name, ...words.map(word => word.name.toUpperCase())].join(' ').concat('`'),
@@ -199,7 +202,7 @@ function longerFor(first = ''): string | undefined {
 }
 
 /** Suggests quoting, because the shell splits an unquoted cron pattern and expands `*` to file names. */
-function quotesFor(message: string): string {
+function quotingHint(message: string): string {
   return /^too many arguments.* but got (?:[4-9]|\d\d)/.test(message)
     ? ' (quote values that contain spaces or *)'
     : ''
@@ -215,7 +218,11 @@ function plainMessage(message: string): string {
 }
 
 /** Returns a hint if the user passed an ID as a flag although the command takes it as a positional argument. */
-function wordFor(message: string, command: string | undefined, argv: readonly string[]): string | undefined {
+function positionalIdHint(
+  message: string,
+  command: string | undefined,
+  argv: readonly string[],
+): string | undefined {
   const [, flag] =
     /^unknown option '(--(?:task|run|job|id|task-id|run-id|job-id))(?:=.*)?'/.exec(message) ?? []
   const word = COMMANDS.find(({ name }) => name === command)?.words[0]
@@ -226,13 +233,13 @@ function wordFor(message: string, command: string | undefined, argv: readonly st
 }
 
 /** Returns a hint for an unknown command. */
-function commandFor(message: string): string | undefined {
+function commandHint(message: string): string | undefined {
   const [, word] = /^unknown command '([^']*)'/.exec(message) ?? []
-  return word === undefined ? undefined : instead(word, message.includes('(did you mean '))
+  return word === undefined ? undefined : suggestCommand(word, message.includes('(did you mean '))
 }
 
 /** Suggests Carillon's equivalent of a flag that comes from another tool. */
-function flagFor(message: string, command: string | undefined): string | undefined {
+function flagHint(message: string, command: string | undefined): string | undefined {
   const [, name] = /^unknown option '--([\w-]+)/.exec(message) ?? []
   if (name === 'token') return 'use --token-file, or set CARILLON_TOKEN'
   if (name === 'tail' && command === 'logs') return 'use --lines'

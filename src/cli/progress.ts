@@ -6,10 +6,10 @@ import { EXIT } from './arguments.ts'
 import type { CommandContext, Style } from './context.ts'
 import type { Flags } from './flags.ts'
 import type { RemoteNode } from './remote.ts'
-import { lengthText } from './texts.ts'
+import { formatDuration } from './texts.ts'
 
-const ONE_WAIT_MS = 20_000
-const EARLY_PAUSE_MS = 50
+const LONG_POLL_MS = 20_000
+const POLL_PAUSE_MS = 50
 const RESULT_LENGTH_MAX = 4000
 
 /** Waits up to `maxMs` for a task or run to finish, and prints the outcome. */
@@ -22,16 +22,16 @@ export async function waitForEnd(
   const until = context.now + maxMs
   for (;;) {
     const left = until - context.now
-    const run = await node.endWithin(id, Math.max(0, Math.min(left, ONE_WAIT_MS)))
+    const run = await node.endWithin(id, Math.max(0, Math.min(left, LONG_POLL_MS)))
     if (run !== null) {
-      await tellEnd(context, run)
+      await printOutcome(context, run)
       return run.state === 'completed' ? EXIT.done : EXIT.failed
     }
     // Avoid a busy loop if the node returns from the long poll early.
-    await context.world.sleep(EARLY_PAUSE_MS)
+    await context.world.sleep(POLL_PAUSE_MS)
     if (context.now >= until) {
       context.warn(
-        `carillon: ${id} did not finish within ${lengthText(maxMs)}. It has not been cancelled. Check its progress with ${context.aimed(`\`carillon show ${id}\``)}.`,
+        `carillon: ${id} did not finish within ${formatDuration(maxMs)}. It has not been cancelled. Check its progress with ${context.withConnectionFlags(`\`carillon show ${id}\``)}.`,
       )
       return EXIT.failed
     }
@@ -43,20 +43,20 @@ export function waitMaxOf(flags: Flags): number {
   return flags.duration('--wait-max') ?? 3_600_000
 }
 
-async function tellEnd(context: CommandContext, run: RunView): Promise<void> {
-  if (context.json) return context.data(run)
+async function printOutcome(context: CommandContext, run: RunView): Promise<void> {
+  if (context.json) return context.printJson(run)
   const took =
-    run.startedAt === null || run.endedAt === null ? '' : ` in ${lengthText(run.endedAt - run.startedAt)}`
+    run.startedAt === null || run.endedAt === null ? '' : ` in ${formatDuration(run.endedAt - run.startedAt)}`
   const attempts = run.attempt > 1 ? `, ${run.attempt} attempts` : ''
-  await context.say(`${paintState(context, run.state)}${took}${attempts}`)
+  await context.print(`${paintState(context, run.state)}${took}${attempts}`)
   const output = outputOf(run)
-  if (output !== '') await context.say(output)
+  if (output !== '') await context.print(output)
 }
 
 /** The outcome of the run: the output of a command, any other result as JSON, or the error. */
 function outputOf(run: RunView): string {
   if (run.error !== undefined)
-    return [run.error.message, ...printedLines(run.error)].map(printable).join('\n')
+    return [run.error.message, ...errorOutputLines(run.error)].map(printable).join('\n')
   if (run.result === undefined) return ''
   const { stdout } = (run.result ?? {}) as { stdout?: unknown }
   if (typeof stdout === 'string') return stdout.trimEnd().split('\n').map(printable).join('\n')
@@ -64,13 +64,13 @@ function outputOf(run: RunView): string {
 }
 
 /** Returns the output of a failed shell command, unless the error message already contains it. */
-export function printedLines(error: RunView['error'] & object): readonly string[] {
+export function errorOutputLines(error: RunView['error'] & object): readonly string[] {
   const lines = linesOf(error)
   return error.message.endsWith(`: ${lines.join('\n').trim()}`) ? [] : lines
 }
 
 /** Returns the stored stdout and stderr of a run's shell command. */
-export function printedBy({ error, result }: RunView): readonly string[] {
+export function commandOutputLines({ error, result }: RunView): readonly string[] {
   return linesOf(error ?? result)
 }
 
@@ -119,20 +119,20 @@ export function paintState(context: CommandContext, state: string, text = state)
 }
 
 const SHOWN_AFTER_MS = 1000
-const REDRAWN_MS = 100
-const CELLS = 24
+const REDRAW_INTERVAL_MS = 100
+const BAR_WIDTH = 24
 
 /** A progress bar on stderr for work of more than a second; in terminals only, and removed at the end. */
 export class ProgressBar {
   readonly #context: CommandContext
-  readonly #what: string
+  readonly #label: string
   readonly #total: number
   readonly #startedAt: number
   #drawnAt = Number.NEGATIVE_INFINITY
 
   constructor(context: CommandContext, what: string, total: number) {
     this.#context = context
-    this.#what = what
+    this.#label = what
     this.#total = total
     this.#startedAt = context.now
   }
@@ -140,14 +140,19 @@ export class ProgressBar {
   /** `done` is the number of finished items. */
   show(done: number): void {
     const { now, world, json } = this.#context
-    const passed = now - this.#startedAt
-    if (json || world.stderr.isTTY !== true || passed < SHOWN_AFTER_MS || now - this.#drawnAt < REDRAWN_MS)
+    const elapsedMs = now - this.#startedAt
+    if (
+      json ||
+      world.stderr.isTTY !== true ||
+      elapsedMs < SHOWN_AFTER_MS ||
+      now - this.#drawnAt < REDRAW_INTERVAL_MS
+    )
       return
     this.#drawnAt = now
     const share = this.#total === 0 ? 1 : Math.min(1, done / this.#total)
-    const full = Math.round(share * CELLS)
-    const left = share === 0 ? '' : `, ${lengthText((passed / share) * (1 - share))} left`
-    const text = `${this.#what} [${'#'.repeat(full)}${'-'.repeat(CELLS - full)}] ${done}/${this.#total}${left}`
+    const full = Math.round(share * BAR_WIDTH)
+    const left = share === 0 ? '' : `, ${formatDuration((elapsedMs / share) * (1 - share))} left`
+    const text = `${this.#label} [${'#'.repeat(full)}${'-'.repeat(BAR_WIDTH - full)}] ${done}/${this.#total}${left}`
     world.stderr.write(`\r\x1b[K${text.slice(0, (world.stderr.columns ?? 80) - 1)}`)
   }
 

@@ -10,7 +10,7 @@ import type { HttpClient } from '../http/client.ts'
 import { RequestTooLarge } from '../http/foreign-answers.ts'
 import type { ErrorBody } from '../http/schemas/shared.ts'
 
-export type RemoteAnswer = ScheduledBody | ErrorBody
+export type RemoteScheduleResult = ScheduledBody | ErrorBody
 
 export interface RemoteNode
   extends CommonCalls,
@@ -33,7 +33,7 @@ export interface RemoteNode
       | 'restoreHistory'
     > {
   /** `isManual` records that a user created the tasks. It is false for tasks that a file such as a crontab defines. */
-  scheduleTasks(tasks: readonly object[], isByHand?: boolean): Promise<readonly RemoteAnswer[]>
+  scheduleTasks(tasks: readonly object[], isManual?: boolean): Promise<readonly RemoteScheduleResult[]>
   /** Only for clients that hold connections. */
   close?(): Promise<void>
 }
@@ -45,21 +45,21 @@ export interface RemoteNode
 export async function scheduleAll(
   node: Pick<RemoteNode, 'scheduleTasks'>,
   tasks: readonly object[],
-  isByHand = false,
-): Promise<readonly RemoteAnswer[]> {
+  isManual = false,
+): Promise<readonly RemoteScheduleResult[]> {
   try {
-    return await node.scheduleTasks(tasks, isByHand)
+    return await node.scheduleTasks(tasks, isManual)
   } catch (error) {
     if (!isCarillonError(error, 'INVALID')) throw error
     if (tasks.length === 1) return [{ error: { code: error.code, message: withoutIndex(error.message) } }]
     if (error instanceof RequestTooLarge) {
       const half = tasks.length >> 1
-      const first = await scheduleAll(node, tasks.slice(0, half), isByHand)
-      return [...first, ...(await scheduleAll(node, tasks.slice(half), isByHand))]
+      const first = await scheduleAll(node, tasks.slice(0, half), isManual)
+      return [...first, ...(await scheduleAll(node, tasks.slice(half), isManual))]
     }
   }
-  const answers: RemoteAnswer[] = []
-  for (const task of tasks) answers.push(...(await scheduleAll(node, [task], isByHand)))
+  const answers: RemoteScheduleResult[] = []
+  for (const task of tasks) answers.push(...(await scheduleAll(node, [task], isManual)))
   return answers
 }
 
@@ -72,7 +72,7 @@ export async function* scheduleInChunks<T extends { readonly options: object }>(
   tasks: readonly T[],
   size: number,
   onProgress?: (done: number) => void,
-): AsyncGenerator<readonly [T, RemoteAnswer]> {
+): AsyncGenerator<readonly [T, RemoteScheduleResult]> {
   for (let at = 0; at < tasks.length; at += size) {
     const chunk = tasks.slice(at, at + size).map(({ options }) => options)
     for (const [i, answer] of (await scheduleAll(node, chunk)).entries()) yield [tasks[at + i] as T, answer]
@@ -92,16 +92,16 @@ export interface Address {
 }
 
 /** How to join a mesh. */
-export interface MeshEntry {
+export interface MeshJoinOptions {
   readonly join: readonly string[]
   readonly mesh: { readonly name?: string; readonly secret?: string }
 }
 
 /** Locates and connects to nodes. Tests substitute their own implementation. */
-export interface Nodes {
+export interface NodeConnector {
   connect(address: Address): Promise<RemoteNode>
   /** Joins the mesh as a client; the caller closes it. */
-  join(entry: MeshEntry): Promise<RemoteNode>
+  join(entry: MeshJoinOptions): Promise<RemoteNode>
   /** Reads the API address and token from a data directory. Returns undefined if none is recorded. */
   findApi(dataDir: string): Promise<ApiAccess | undefined>
   /** Returns true if the process with this PID and start time is alive on this machine. */

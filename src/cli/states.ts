@@ -10,7 +10,7 @@ import type { TaskView } from '../model/task/views.ts'
 import type { OptionSpec } from './flags.ts'
 import type { RemoteNode } from './remote.ts'
 
-const ALIKE = {
+const STATE_SYNONYMS = {
   canceled: 'cancelled',
   done: 'completed',
   succeeded: 'completed',
@@ -20,9 +20,9 @@ const ALIKE = {
 /** The states of unfinished runs. */
 const OPEN_STATES: readonly RunState[] = ['running', 'queued', 'retrying', 'waiting']
 /** The states that `ls` derives from a task's runs. */
-const SHOWN = ['queued', 'retrying', 'failed'] as const
+const DERIVED_STATES = ['queued', 'retrying', 'failed'] as const
 
-type ShownState = TaskState | (typeof SHOWN)[number]
+type ShownState = TaskState | (typeof DERIVED_STATES)[number]
 export type ShownFilter = Omit<TasksFilter, 'state'> & { readonly state?: ShownState | undefined }
 
 /** Commands that change tasks accept only stored states, and no derived ones. */
@@ -30,18 +30,18 @@ export const TASK_STATE: OptionSpec = {
   flags: '--state <state>',
   text: 'only tasks in this state',
   choices: TASK_STATES,
-  also: { ...ALIKE, pending: 'scheduled', failed: 'dead' },
+  also: { ...STATE_SYNONYMS, pending: 'scheduled', failed: 'dead' },
 }
 export const SHOWN_STATE: OptionSpec = {
   ...TASK_STATE,
-  choices: [...TASK_STATES, ...SHOWN],
-  also: { ...ALIKE, pending: 'scheduled' },
+  choices: [...TASK_STATES, ...DERIVED_STATES],
+  also: { ...STATE_SYNONYMS, pending: 'scheduled' },
 }
 export const RUN_STATE: OptionSpec = {
   flags: '--state <state>',
   text: 'only runs in this state',
   choices: [...OPEN_STATES, ...RUN_ENDS],
-  also: { ...ALIKE, dead: 'failed', pending: 'queued' },
+  also: { ...STATE_SYNONYMS, dead: 'failed', pending: 'queued' },
 }
 
 /** Lists tasks by displayed state. `failed` matches dead tasks and active tasks whose last run failed. */
@@ -49,22 +49,22 @@ export async function* tasksShown(
   node: RemoteNode,
   { state, ...filter }: ShownFilter,
 ): AsyncGenerator<TaskView> {
-  if (state !== undefined && isOwn(state)) return yield* node.tasks({ ...filter, state })
+  if (state !== undefined && isStoredState(state)) return yield* node.tasks({ ...filter, state })
   for await (const task of node.tasks(filter))
-    if (state === undefined ? !isHiddenAsEnded(task, filter) : isShown(task, state)) yield task
+    if (state === undefined ? !isHiddenAsEnded(task, filter) : matchesShownState(task, state)) yield task
 }
 
-function isOwn(state: ShownState): state is TaskState {
+function isStoredState(state: ShownState): state is TaskState {
   return (TASK_STATES as readonly string[]).includes(state)
 }
 
-function isShown(task: TaskView, state: ShownState): boolean {
-  if (state !== 'failed') return stateOf(task) === state
+function matchesShownState(task: TaskView, state: ShownState): boolean {
+  if (state !== 'failed') return displayState(task) === state
   return task.state === 'dead' || task.lastRun?.state === 'failed'
 }
 
 /** Returns the state to display. The state of an unfinished run is more informative than `scheduled`. */
-export function stateOf({ state, open }: TaskView): string {
+export function displayState({ state, open }: TaskView): string {
   if (state !== 'scheduled' && state !== 'running') return state
   for (const each of ['running', 'retrying', 'queued']) if (open.some(run => run.state === each)) return each
   return state

@@ -16,7 +16,7 @@ interface Column {
 }
 
 const GAP = 2
-const LEAST = 8
+const DEFAULT_MIN_WIDTH = 8
 
 /**
  * Returns the header and the rows, with control characters made printable. `paint` can colour a cell after it is
@@ -30,11 +30,11 @@ export function tableLines(
 ): string[] {
   const cells = [columns.map(({ title }) => title), ...rows.map(row => row.map(printable))]
   const natural = columns.map((_, i) => cells.reduce((most, row) => Math.max(most, widthOf(row[i] ?? '')), 0))
-  const widths = fitted(columns, natural, width)
+  const widths = fitWidths(columns, natural, width)
   return cells.map((row, r) => {
     const parts = columns.map((column, i) => {
       const isLast = i === columns.length - 1
-      const text = cut(row[i] ?? '', widths[i] as number)
+      const text = truncate(row[i] ?? '', widths[i] as number)
       const padded = isLast && column.right !== true ? text : pad(text, widths[i] as number, column.right)
       return paint(padded, i, r - 1)
     })
@@ -46,7 +46,11 @@ export function tableLines(
 }
 
 /** Returns each column's width, reduced as needed to fit. A width of 0 hides the column. */
-function fitted(columns: readonly Column[], natural: readonly number[], width: number | undefined): number[] {
+function fitWidths(
+  columns: readonly Column[],
+  natural: readonly number[],
+  width: number | undefined,
+): number[] {
   const widths = [...natural]
   if (width === undefined) return widths
   const total = (): number => {
@@ -54,7 +58,7 @@ function fitted(columns: readonly Column[], natural: readonly number[], width: n
     return shown.reduce((sum, each) => sum + each, 0) + GAP * Math.max(0, shown.length - 1)
   }
   const order = columns
-    .map((column, i) => ({ i, yields: column.yields ?? 0, least: column.least ?? LEAST }))
+    .map((column, i) => ({ i, yields: column.yields ?? 0, least: column.least ?? DEFAULT_MIN_WIDTH }))
     .sort((a, b) => b.yields - a.yields || b.i - a.i)
   for (const { i, least } of order) {
     const over = total() - width
@@ -74,21 +78,21 @@ function fitted(columns: readonly Column[], natural: readonly number[], width: n
   return widths
 }
 
-const PLAIN = /^[\x20-\x7e]*$/
+const PRINTABLE_ASCII = /^[\x20-\x7e]*$/
 
 /**
  * Returns the display width in terminal columns. Text is measured by grapheme, so an emoji of five code points is two
  * columns wide.
  */
 export function widthOf(text: string): number {
-  return PLAIN.test(text) ? text.length : stringWidth(text)
+  return PRINTABLE_ASCII.test(text) ? text.length : stringWidth(text)
 }
 
 /** Shortens the text to at most `width` columns, ending with an ellipsis. */
-export function cut(text: string, width: number): string {
+export function truncate(text: string, width: number): string {
   if (widthOf(text) <= width) return text
   if (width <= 1) return width === 1 ? '…' : ''
-  if (PLAIN.test(text)) return `${text.slice(0, width - 1)}…`
+  if (PRINTABLE_ASCII.test(text)) return `${text.slice(0, width - 1)}…`
   let taken = ''
   let used = 0
   for (const { segment } of graphemes.segment(text.slice(0, width * 20))) {

@@ -9,6 +9,6 @@ export function bareDefaults(now: number, id = ''): Parameters<typeof defineTask
 }
 
 /** Round-trips a value through JSON, so that it can be compared with a value from a node. */
-export function plain(value: unknown): unknown {
+export function jsonRoundTrip(value: unknown): unknown {
   return value === undefined ? undefined : JSON.parse(JSON.stringify(value))
 }

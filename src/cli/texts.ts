@@ -5,7 +5,7 @@
 
 import { jitterText } from '../model/task/schedule/auto-jitter.ts'
 import { exceptionsText } from '../model/task/schedule/calendars/words.ts'
-import { exactLength, WRITTEN_UNITS } from '../model/task/schedule/duration.ts'
+import { DURATION_UNITS, formatExactDuration } from '../model/task/schedule/duration.ts'
 import type { Schedule } from '../model/task/schedule/schedule.ts'
 import { localFields } from '../model/task/schedule/zone.ts'
 import { commandOf } from '../model/task/task-label.ts'
@@ -14,16 +14,16 @@ import { isWhen, whenText } from '../model/task/when.ts'
 import type { RemoteNode } from './remote.ts'
 
 /** Formats a duration with its two largest units, such as '3h 12m'. Short durations look like '1.9s' or '250ms'. */
-export function lengthText(ms: number): string {
+export function formatDuration(ms: number): string {
   const exact = Math.round(Math.abs(ms))
   if (exact < 1000) return `${exact}ms`
   const tenths = Math.round(exact / 100)
   if (tenths < 100) return `${tenths / 10}s`
   const whole = Math.round(exact / 1000) * 1000
-  const first = WRITTEN_UNITS.findIndex(([, unit]) => whole >= unit)
+  const first = DURATION_UNITS.findIndex(([, unit]) => whole >= unit)
   let rest = whole
   const parts: string[] = []
-  for (const [name, unit] of WRITTEN_UNITS.slice(first, first + 2)) {
+  for (const [name, unit] of DURATION_UNITS.slice(first, first + 2)) {
     const count = Math.floor(rest / unit)
     rest -= count * unit
     if (count > 0) parts.push(`${count}${name}`)
@@ -35,7 +35,7 @@ export function lengthText(ms: number): string {
 export function relativeText(at: number, now: number): string {
   const ms = at - now
   if (Math.abs(ms) < 1000) return 'now'
-  const length = lengthText(Math.floor(Math.abs(ms) / 1000) * 1000)
+  const length = formatDuration(Math.floor(Math.abs(ms) / 1000) * 1000)
   return ms > 0 ? `in ${length}` : `${length} ago`
 }
 
@@ -68,7 +68,7 @@ export function scheduleText(schedule: Schedule, zone: string): string {
   if (schedule.kind === 'at') return `once at ${wallText(schedule.at, zone)}`
   const base =
     schedule.kind === 'every'
-      ? `every ${exactLength(schedule.everyMs)}${schedule.from === 'completion' ? ' after each run finishes' : ''}`
+      ? `every ${formatExactDuration(schedule.everyMs)}${schedule.from === 'completion' ? ' after each run finishes' : ''}`
       : `${schedule.isRrule ? 'rrule' : 'cron'} ${schedule.pattern.replaceAll('\n', ' ')}`
   const tz = (schedule.tz ?? 'UTC') === 'UTC' ? '' : ` (${schedule.tz})`
   return `${base}${tz}${jitterText(schedule)}${exceptionsText(schedule)}`
@@ -96,7 +96,7 @@ function pad(value: number, digits = 2): string {
 }
 
 /** Limits the command lookups, because each one is a request. */
-const TASKS_MAX = 50
+const COMMAND_LOOKUPS_MAX = 50
 
 /** Returns a task's shell command, or '' if the task has another handler. */
 export function commandOfTask({ name, payload }: Pick<TaskView, 'name' | 'payload'>): string {
@@ -107,12 +107,12 @@ export function commandOfTask({ name, payload }: Pick<TaskView, 'name' | 'payloa
  * Fetches the shell command of each run's task, keyed by task ID. Deleted tasks and tasks beyond the lookup limit are
  * omitted.
  */
-export async function commandsOf(
+export async function fetchCommands(
   node: Pick<RemoteNode, 'task'>,
   runs: readonly RunView[],
 ): Promise<ReadonlyMap<string, string>> {
   const ids = new Set(runs.filter(({ name }) => name === 'command').map(({ task }) => task))
-  const found = [...ids].slice(0, TASKS_MAX).map(async id => {
+  const found = [...ids].slice(0, COMMAND_LOOKUPS_MAX).map(async id => {
     // Ignore a failed lookup, because the list is useful without the command.
     const task = await node.task(id).catch(() => null)
     return [id, commandOf(task?.payload)] as const

@@ -20,7 +20,7 @@ import {
   visit,
   type YAMLMap,
 } from 'yaml'
-import { isHeld, isObject } from '../lib/json.ts'
+import { isExactNumber, isObject } from '../lib/json.ts'
 
 export interface YamlProblem {
   readonly line: number
@@ -251,7 +251,7 @@ class DocumentReader {
     const isExact =
       /^[-+]?\d+$/.test(source) || !isDecimal
         ? Number.isSafeInteger(value)
-        : isHeld(source.replace(/^\+/, ''))
+        : isExactNumber(source.replace(/^\+/, ''))
     // JavaScript prints 0.0000001 as 1e-7, which is not a change of spelling by YAML.
     const isCanonical = String(value) === source || /^-?0\.\d*[1-9]$/.test(source)
     if (!Number.isFinite(value))

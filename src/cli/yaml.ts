@@ -1,7 +1,7 @@
 /** Reads YAML and JSON files: strictly if they were written for Carillon, leniently if they were written for another tool. */
 
 import { isJson } from '../lib/json.ts'
-import { wrongUse } from './arguments.ts'
+import { usageError } from './arguments.ts'
 import type { YamlDialect, YamlDocument, YamlProblem, YamlWarning } from './yaml-parser.ts'
 
 type ForeignDocument =
@@ -28,7 +28,7 @@ export async function strictYamlDocuments(
   isUntyped: (path: YamlWarning['path']) => boolean,
 ): Promise<unknown[]> {
   const rejection = ({ line, message }: YamlProblem, advice = ''): Error =>
-    wrongUse(`${path}:${line}: ${message}${advice}`)
+    usageError(`${path}:${line}: ${message}${advice}`)
   // JSON quotes every string, so its numbers are never ambiguous.
   const isYaml = !isJson(text)
   const matters = ({ kind, path }: YamlWarning): boolean =>

@@ -3,7 +3,7 @@
  * defaults.
  */
 
-import type { Zones } from '../model/task/schedule/zone.ts'
+import type { ZoneLookup } from '../model/task/schedule/zone.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Network } from '../ports/network.ts'
 import type { Random } from '../ports/random.ts'
@@ -16,7 +16,7 @@ import type { ClientOptions } from './mesh/client/proxy.ts'
 import type { Mesh, MeshOptions } from './mesh/mesh.ts'
 import type { CallsOptions } from './requests/calls.ts'
 import type { LifecycleOptions } from './runs/lifecycle/core.ts'
-import { PAST_RUNS_DEFAULTS } from './store/history/options.ts'
+import { RUN_HISTORY_DEFAULTS } from './store/history/options.ts'
 import type { TaskStoreOptions } from './store/task-store.ts'
 import type { DueLoaderOptions } from './timers/due-loader.ts'
 import type { RecordTimersOptions } from './timers/record-timers.ts'
@@ -71,7 +71,7 @@ export const DEFAULT_OPTIONS: EngineOptions = {
       deadMs: 30 * 86_400_000,
       perTaskMax: 20,
     },
-    past: PAST_RUNS_DEFAULTS,
+    past: RUN_HISTORY_DEFAULTS,
     requestWindowMs: 60_000,
     fullRetryMs: 1000,
     segmentsWaitingMax: 2,
@@ -115,7 +115,7 @@ export const DEFAULT_OPTIONS: EngineOptions = {
     },
     requests: {
       callDeadlineMs: 10_000,
-      again: { firstMs: 20, mostMs: 500 },
+      again: { firstMs: 20, maxMs: 500 },
       callsMax: 500_000,
       bytesMax: 256 * 1024 * 1024,
       skewMs: 60_000,
@@ -157,5 +157,5 @@ export interface EnginePorts {
   /** Creates a join token that admits one node and expires after `ttlMs`. */
   readonly makeToken?: ((ttlMs: number | undefined) => string) | undefined
   /** The time zone rules used to compute occurrences. Defaults to the rules built into Node.js. */
-  readonly zones?: Zones | undefined
+  readonly zones?: ZoneLookup | undefined
 }

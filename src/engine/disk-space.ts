@@ -19,24 +19,24 @@ interface SpaceOptions {
  * Below this much free space, every new task triggers a check, because the disk could fill up between two periodic
  * checks.
  */
-const WATCHED_BYTES = 2 ** 30
+const FREQUENT_CHECK_BELOW_BYTES = 2 ** 30
 /**
  * The minimum reserve on small disks, capped at half of the disk. The store needs free space in order to reclaim space.
  */
 const RESERVE_BYTES_MIN = 32 * 2 ** 20
 /** New tasks are accepted again only when free space reaches this multiple of the reserve, which prevents flapping. */
-const AGAIN = 1.2
+const HYSTERESIS_FACTOR = 1.2
 
-export class SpaceWatch {
+export class DiskSpaceMonitor {
   readonly #options: SpaceOptions
   readonly #read: () => Promise<Space>
   readonly #events: Events
   #space: Space = { freeBytes: Number.POSITIVE_INFINITY, totalBytes: Number.POSITIVE_INFINITY }
   #isLow = false
   /** The error that currently blocks writes, if any. */
-  #writesWait: CarillonError | undefined
-  #told = false
-  #looking: Promise<void> | undefined
+  #writeError: CarillonError | undefined
+  #reportedFull = false
+  #pendingCheck: Promise<void> | undefined
 
   constructor(options: SpaceOptions, read: () => Promise<Space>, events: Events) {
     this.#options = options
@@ -50,19 +50,19 @@ export class SpaceWatch {
     return Number.isFinite(freeBytes) ? freeBytes : null
   }
 
-  writesWait(why: CarillonError | undefined): void {
-    this.#writesWait = why
-    this.#tell()
+  setWriteError(why: CarillonError | undefined): void {
+    this.#writeError = why
+    this.#reportChange()
   }
 
-  look(): Promise<void> {
-    this.#looking ??= this.#look().finally(() => {
-      this.#looking = undefined
+  check(): Promise<void> {
+    this.#pendingCheck ??= this.#check().finally(() => {
+      this.#pendingCheck = undefined
     })
-    return this.#looking
+    return this.#pendingCheck
   }
 
-  async #look(): Promise<void> {
+  async #check(): Promise<void> {
     this.#space = await this.#read()
     const { freeBytes, totalBytes } = this.#space
     const { freeBytesMin, freeShareMax } = this.#options
@@ -70,15 +70,15 @@ export class SpaceWatch {
       freeBytesMin,
       Math.max(totalBytes * freeShareMax, Math.min(RESERVE_BYTES_MIN, totalBytes / 2)),
     )
-    this.#isLow = freeBytes < (this.#isLow ? AGAIN * reserve : reserve)
-    this.#tell()
+    this.#isLow = freeBytes < (this.#isLow ? HYSTERESIS_FACTOR * reserve : reserve)
+    this.#reportChange()
   }
 
   /** The error with which to reject new tasks, or undefined if they are accepted. */
-  get refusal(): CarillonError | undefined {
+  get rejection(): CarillonError | undefined {
     // The next check that is awaited reports any error.
-    if (this.#space.freeBytes < WATCHED_BYTES) this.look().catch(() => undefined)
-    const why = this.#writesWait
+    if (this.#space.freeBytes < FREQUENT_CHECK_BELOW_BYTES) this.check().catch(() => undefined)
+    const why = this.#writeError
     if (why !== undefined) {
       return new CarillonError(why.code, `New tasks are rejected until storage recovers: ${why.message}`, {
         cause: why,
@@ -87,24 +87,27 @@ export class SpaceWatch {
     if (!this.#isLow) return undefined
     return new CarillonError(
       'STORE_FULL',
-      `Not enough space for new tasks: ${this.#space.freeBytes} bytes are free ${this.#place}. Free some space and try again.`,
+      `Not enough space for new tasks: ${this.#space.freeBytes} bytes are free ${this.#location}. Free some space and try again.`,
     )
   }
 
-  get #place(): string {
+  get #location(): string {
     const { database } = this.#options
     return database === undefined ? 'on the disk of the data directory' : `in ${database}`
   }
 
   /** Records a `store-full` event when the node starts or stops rejecting new tasks. */
-  #tell(): void {
-    const full = this.#writesWait !== undefined || this.#isLow
-    if (full === this.#told) return
-    this.#told = full
+  #reportChange(): void {
+    const full = this.#writeError !== undefined || this.#isLow
+    if (full === this.#reportedFull) return
+    this.#reportedFull = full
     const why =
       this.#options.database === undefined || !full
         ? {}
-        : { why: this.#writesWait?.message ?? `only ${this.#space.freeBytes} bytes are free ${this.#place}` }
+        : {
+            why:
+              this.#writeError?.message ?? `only ${this.#space.freeBytes} bytes are free ${this.#location}`,
+          }
     this.#events.record({ type: 'store-full', full, freeBytes: this.#space.freeBytes, ...why })
   }
 }

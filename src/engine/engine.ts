@@ -20,10 +20,10 @@ import { Events } from './events/events.ts'
 import { GuardedClock } from './guarded-clock.ts'
 import type { Mesh } from './mesh/mesh.ts'
 import type { OwnershipChanges } from './mesh/ranges/owners.ts'
-import { type Metric, metricsOf } from './metrics.ts'
+import { collectMetrics, type Metric } from './metrics.ts'
 import { Session, type SessionOptions } from './requests/session.ts'
 import type { EngineContext } from './runs/context.ts'
-import { ALONE } from './runs/ownership.ts'
+import { STANDALONE_OWNERSHIP } from './runs/ownership.ts'
 import { type EngineState, Shutdown } from './shutdown.ts'
 import type { OpenedStore } from './store/task-store.ts'
 import { Turns } from './turn.ts'
@@ -61,7 +61,7 @@ export class Engine {
     this.options = { ...DEFAULT_OPTIONS, ...options }
     this.ports = ports
     this.clock = new GuardedClock(ports.clock, {
-      begins: () => this.#context.ownership().noticeSleep(),
+      begins: () => this.#context.ownership().detectSuspension(),
       failed: error => this.failed(error),
       turned: () => this.turns.requestTurnEnd(),
     })
@@ -85,7 +85,7 @@ export class Engine {
       events: this.events,
       random: this.ports.random,
       zones: this.ports.zones,
-      ownership: () => this.#mesh?.ranges.owners ?? ALONE,
+      ownership: () => this.#mesh?.ranges.owners ?? STANDALONE_OWNERSHIP,
       commitLog: () => this.#mesh?.ranges.commits ?? this.storage.localLog,
       failed: error => this.failed(error),
     }
@@ -103,14 +103,14 @@ export class Engine {
     this.#lack = started.lack
     await freeze.start()
     recordCache.prepare(store.identity.meta.ranges)
-    if (store.identity.wasCut) recovery.possibleStarts.unclean(this.#startedAt)
-    else if (this.options.mesh.isAdoptable === true) takeover.awaitLeft()
-    dispatcher.rollCall.expect(store.identity.seats)
+    if (store.identity.wasUncleanShutdown) recovery.possibleStarts.recordUncleanShutdown(this.#startedAt)
+    else if (this.options.mesh.isAdoptable === true) takeover.awaitDetachedAttempts()
+    dispatcher.reconciler.expect(store.identity.registrations)
     // Nothing may be journaled before this point, because peers compare the journal's position at boot.
     await this.#joinMesh(started)
     this.state = 'running'
     for (const taskId of started.evictedDead) lifecycle.expiry.evictDead(taskId)
-    await space.look()
+    await space.check()
     await recordCache.start()
     clockRewind.check()
     const startMs = this.clock.monotonic() - from
@@ -170,7 +170,7 @@ export class Engine {
   }
 
   /** Writes the log lines of running attempts, because the process is about to exit without closing the node. */
-  saveLines(): Promise<void> {
+  saveAttemptLogs(): Promise<void> {
     return this.execution.lifecycle.reporter.attemptLog.save(this.execution.running())
   }
 
@@ -183,12 +183,12 @@ export class Engine {
     try {
       mesh?.ranges.proposals?.settle()
       storage.store.flush()
-      requests.router.tellHeldBack()
+      requests.router.sendDelayedResponses()
       const changes = mesh?.ranges.owners.takeChanges()
       mesh?.strictRuns.endTurn()
       execution.takeover.endTurn(changes?.acquired)
-      execution.recordCache.takeBacklog()
-      execution.forwardedRuns.settle()
+      execution.recordCache.drainBacklog()
+      execution.forwardedRuns.returnUnservedRuns()
       execution.dispatcher.flush()
       execution.forwardedRuns.flush()
       if (changes !== undefined) this.#ownershipChanged(changes)
@@ -201,7 +201,7 @@ export class Engine {
     } catch (error) {
       this.failed(error)
     }
-    execution.recordTimers.worked(from)
+    execution.recordTimers.recordBusyTime(from)
   }
 
   /** Called once per turn for all ranges, because a takeover moves many ranges together. */
@@ -213,7 +213,7 @@ export class Engine {
     execution.clockRewind.check()
     if (released.size > 0) {
       requests.calls.results.released(released)
-      requests.remoteStepUpdates.released()
+      requests.remoteStepUpdates.startPolling()
     }
     requests.subscribers.owned(owned)
   }
@@ -238,7 +238,7 @@ export class Engine {
   }
 
   /** Sends this engine's clients an event from another engine, which has no clients of its own. */
-  tellOf(event: RecordedEvent): void {
+  relayEvent(event: RecordedEvent): void {
     this.requests.subscribers.read(event)
     this.turns.requestTurnEnd()
   }
@@ -289,28 +289,28 @@ export class Engine {
   }
 
   /** Why the readiness probe fails; undefined if the node is ready. */
-  get missing(): string | undefined {
+  get notReadyReason(): string | undefined {
     if (this.state === 'new') return 'the node is starting'
-    return this.#notReady?.message ?? this.#mesh?.missing
+    return this.#notReadyError?.message ?? this.#mesh?.missing
   }
 
   /** Why the store's writes are blocked, if they are. */
-  get storeWaits(): CarillonError | undefined {
-    return this.storage.store.writesWait
+  get storeWriteError(): CarillonError | undefined {
+    return this.storage.store.writesBlockedBy
   }
 
   /** True if the node's database does not respond. */
-  get isCutOff(): boolean {
+  get isDatabaseUnreachable(): boolean {
     return this.writeRefusal?.code === 'STORE_UNREACHABLE'
   }
 
   /** Why the engine rejects writes, if it does. A leaving engine is not ready, but accepts writes because it still owns its tasks. */
   get writeRefusal(): CarillonError | undefined {
-    return this.state === 'leaving' ? this.storage.space.refusal : this.#notReady
+    return this.state === 'leaving' ? this.storage.space.rejection : this.#notReadyError
   }
 
-  get #notReady(): CarillonError | undefined {
-    if (this.state === 'running') return this.storage.space.refusal
+  get #notReadyError(): CarillonError | undefined {
+    if (this.state === 'running') return this.storage.space.rejection
     return new CarillonError('CLOSED', 'The node is shutting down and accepts no new tasks.')
   }
 
@@ -321,7 +321,7 @@ export class Engine {
     const { meta } = store.identity
     const { queued, running, withoutWorker } = dispatcher.counts()
     const { counters, lateness } = this.events
-    const refusal = this.#notReady?.message
+    const refusal = this.#notReadyError?.message
     const freeze = this.execution.freeze.view
     return {
       version: VERSION,
@@ -344,7 +344,7 @@ export class Engine {
         dead: store.history.deadCount,
       },
       runs: { queued: queued + recordCache.waiting, running },
-      counters: { ...counters, commits: store.journal.commits, late: lateness.countFrom(LATE_MS) },
+      counters: { ...counters, commits: store.journal.commits, late: lateness.countAtLeast(LATE_MS) },
       latenessMs: { p50: lateness.percentile(50), p99: lateness.percentile(99), max: lateness.max },
       wakeUps: recordTimers.wakeUps,
       handlers: dispatcher.workers.handlerNames(),
@@ -361,7 +361,7 @@ export class Engine {
   /** Empty until the store has been replayed. */
   metrics(): readonly Metric[] {
     if (this.state === 'new') return []
-    return metricsOf({
+    return collectMetrics({
       status: this.status,
       totals: this.events.totals,
       waiting: this.execution.dispatcher.waitingRuns(),

@@ -7,9 +7,9 @@ import type { Clock, Timer } from '../ports/clock.ts'
 
 export class GuardedClock implements Clock {
   readonly #clock: Clock
-  readonly #begins: () => void
-  readonly #failed: (error: unknown) => void
-  readonly #turned: () => void
+  readonly #beforeCallback: () => void
+  readonly #onError: (error: unknown) => void
+  readonly #afterCallback: () => void
   #stopped = false
   /** The offset in ms that is added to the system clock while it disagrees with the majority of the mesh. */
   correctionMs = 0
@@ -19,9 +19,9 @@ export class GuardedClock implements Clock {
     { begins, failed, turned }: { begins: () => void; failed: (error: unknown) => void; turned: () => void },
   ) {
     this.#clock = clock
-    this.#begins = begins
-    this.#failed = failed
-    this.#turned = turned
+    this.#beforeCallback = begins
+    this.#onError = failed
+    this.#afterCallback = turned
   }
 
   now(): number {
@@ -57,11 +57,11 @@ export class GuardedClock implements Clock {
   #run(callback: () => void): void {
     if (this.#stopped) return
     try {
-      this.#begins()
+      this.#beforeCallback()
       callback()
     } catch (error) {
-      this.#failed(error)
+      this.#onError(error)
     }
-    this.#turned()
+    this.#afterCallback()
   }
 }

@@ -31,7 +31,7 @@ interface MetricsParts {
 
 const NO_LABELS = {}
 
-export function metricsOf({ status, totals, waiting, commitMs }: MetricsParts): Metric[] {
+export function collectMetrics({ status, totals, waiting, commitMs }: MetricsParts): Metric[] {
   const { counters, mesh } = status
   const handlers = [...totals]
   const byHandler = (value: (of: (typeof handlers)[number]) => number | Buckets): Sample[] =>

@@ -1,6 +1,6 @@
 /** Stops an engine, either gracefully or immediately after an unrecoverable error. */
 
-import { CarillonError, isCarillonError, isPassing } from '../errors.ts'
+import { CarillonError, isCarillonError, isTransientStoreError } from '../errors.ts'
 import { sleep, waitUntil } from '../lib/try-again.ts'
 import { wireError } from '../model/wire/frame.ts'
 import type { EngineBase } from './assembly/base.ts'
@@ -9,13 +9,13 @@ import type { Requests } from './assembly/requests.ts'
 import type { Storage } from './assembly/storage.ts'
 
 /** How long a stopping node waits for other nodes to take over its ranges, ms. */
-const HAND_OVER_MS = 3000
+const HANDOVER_TIMEOUT_MS = 3000
 /** Nodes that stop within this time count as stopping together, and leave no attempts to each other, ms. */
-const TOGETHER_MS = 500
+const JOINT_SHUTDOWN_WINDOW_MS = 500
 /** How long other nodes have to report the attempts that they keep for this engine's successor, ms. */
-const LEAVE_MS = 1000
+const DETACH_TIMEOUT_MS = 1000
 /** How long replicas have to acknowledge this node's last writes, ms. */
-const KEEP_MS = 5000
+const REPLICATION_TIMEOUT_MS = 5000
 
 /** A `leaving` engine still owns its tasks, but sends no runs to its local workers. */
 export type EngineState = 'new' | 'running' | 'leaving' | 'closing' | 'stopped'
@@ -63,7 +63,7 @@ export class Shutdown {
     const { state, events, mesh, ports } = this.#engine
     if (state === 'stopped') return
     // A shutdown on a full disk abandons the writes that wait for space. That is not a failure.
-    if ((state === 'closing' || state === 'leaving') && isPassing(error)) return
+    if ((state === 'closing' || state === 'leaving') && isTransientStoreError(error)) return
     this.#engine.state = 'stopped'
     const why = error instanceof Error ? error.message : String(error)
     const known = isCarillonError(error) ? error : new CarillonError('ENGINE_STOPPED', why, { cause: error })
@@ -88,7 +88,7 @@ export class Shutdown {
     if (state === 'stopped' || state === 'new') return
     await this.#finishWork(graceMs)
     events.record({ type: 'stopped', error: null })
-    storage.store.stopWaiting()
+    storage.store.stopRetrying()
     await execution.clockRewind.stop()
     await mesh?.stop()
     await execution.recordCache.stop()
@@ -105,26 +105,26 @@ export class Shutdown {
     const { dispatcher } = execution
     const from = clock.monotonic()
     const until = from + graceMs
-    const asked = mesh?.forwarder.asked ?? []
-    const isAnswered = (): boolean => asked.every(({ left }) => left === 0)
-    if (mesh?.isTakenUp === true) await this.#leaveToSuccessor(until, isAnswered)
+    const asked = mesh?.forwarder.callsWithDeadline ?? []
+    const isAnswered = (): boolean => asked.every(({ pendingParts: left }) => left === 0)
+    if (mesh?.hasFailoverNode === true) await this.#leaveToSuccessor(until, isAnswered)
     this.#engine.state = 'closing'
     this.pauseDispatch()
     // Other nodes take over immediately. Running attempts still finish here.
-    await mesh?.ranges.handOver(HAND_OVER_MS)
+    await mesh?.ranges.handOver(HANDOVER_TIMEOUT_MS)
     execution.recordTimers.stop()
     await this.#waitUntil(() => this.#awaitedAttempts(from) === 0 && isAnswered(), until)
     dispatcher.interrupt()
     const isAnyLeft = dispatcher.runningAtClients() > 0
-    if (isAnyLeft) execution.takeover.leave()
-    dispatcher.rollCall.end(isAnyLeft)
+    if (isAnyLeft) execution.takeover.prepareShutdown()
+    dispatcher.reconciler.end(isAnyLeft)
     turns.requestTurnEnd()
     await sleep(clock, 0)
-    if (storage.store.writesWait !== undefined) return
-    if (execution.seatsWritten !== undefined) await execution.seatsWritten
+    if (storage.store.writesBlockedBy !== undefined) return
+    if (execution.registrationsWritten !== undefined) await execution.registrationsWritten
     await storage.store.journal.drain()
     // The next owner would repeat a run whose end is stored only here.
-    await mesh?.ranges.keep(KEEP_MS)
+    await mesh?.ranges.awaitReplication(REPLICATION_TIMEOUT_MS)
   }
 
   /**
@@ -136,25 +136,28 @@ export class Shutdown {
     const { dispatcher, forwardedRuns } = execution
     this.#engine.state = 'leaving'
     const from = clock.monotonic()
-    dispatcher.leaveWorkers()
+    dispatcher.stopLocalDispatch()
     this.#handOverSteps()
     forwardedRuns.close()
-    await this.#waitUntil(() => dispatcher.runningHere + forwardedRuns.left.size === 0 && isAnswered(), until)
+    await this.#waitUntil(
+      () => dispatcher.runningHere + forwardedRuns.detached.size === 0 && isAnswered(),
+      until,
+    )
     if (ports.isStandIn !== true)
-      await sleep(clock, Math.max(0, Math.min(until, from + TOGETHER_MS) - clock.monotonic()))
+      await sleep(clock, Math.max(0, Math.min(until, from + JOINT_SHUTDOWN_WINDOW_MS) - clock.monotonic()))
     dispatcher.pause()
     execution.recovery.pause()
-    execution.takeover.leave()
-    dispatcher.leaveRuns()
+    execution.takeover.prepareShutdown()
+    dispatcher.detachRemoteRuns()
     turns.requestTurnEnd()
-    await this.#waitUntil(() => this.#awaitedAttempts(from) === 0, clock.monotonic() + LEAVE_MS)
+    await this.#waitUntil(() => this.#awaitedAttempts(from) === 0, clock.monotonic() + DETACH_TIMEOUT_MS)
   }
 
   /** Counts the attempts that a shutdown begun at `from` waits for. Attempts at clients are excluded once their gateways are known to stay up. */
   #awaitedAttempts(from: number): number {
     const { clock, ports, execution } = this.#engine
     const { dispatcher } = execution
-    const areOthersKnown = ports.isStandIn === true || clock.monotonic() >= from + TOGETHER_MS
+    const areOthersKnown = ports.isStandIn === true || clock.monotonic() >= from + JOINT_SHUTDOWN_WINDOW_MS
     return dispatcher.counts().running - (areOthersKnown ? dispatcher.runningAtClients(true) : 0)
   }
 

@@ -6,35 +6,35 @@
 import { timingSafeEqual } from 'node:crypto'
 import { bearerToken, tokenDigest } from '../adapters/system/http-server.ts'
 import {
+  ACCESS_KEY_PREFIX,
   type AccessKeyCalls,
   type ApiCaller,
   hasRole,
-  KEY_HEAD,
   type MemberApis,
-  OWNER,
   type Role,
+  TOKEN_CALLER_NAME,
 } from '../api/contracts/access.ts'
 import { CarillonError } from '../errors.ts'
 import type { SignInKind } from './contract.ts'
 
-export class Access {
+export class Authenticator {
   readonly #token: Buffer | undefined
   readonly #keys: AccessKeyCalls
-  readonly #members: Pick<MemberApis, 'isToken'>
+  readonly #members: Pick<MemberApis, 'isMemberToken'>
 
-  constructor(token: string | undefined, keys: AccessKeyCalls, members: Pick<MemberApis, 'isToken'>) {
+  constructor(token: string | undefined, keys: AccessKeyCalls, members: Pick<MemberApis, 'isMemberToken'>) {
     this.#token = token === undefined ? undefined : tokenDigest(token)
     this.#keys = keys
     this.#members = members
   }
 
   /** Returns the caller for an Authorization header, or undefined if the credentials are missing or invalid. */
-  async callerOf(header: string | undefined, signal: AbortSignal): Promise<ApiCaller | undefined> {
+  async authenticate(header: string | undefined, signal: AbortSignal): Promise<ApiCaller | undefined> {
     const given = bearerToken(header)
     if (given === undefined) return undefined
-    const admin = { name: OWNER, role: 'admin' } as const
+    const admin = { name: TOKEN_CALLER_NAME, role: 'admin' } as const
     if (this.#token !== undefined && timingSafeEqual(tokenDigest(given), this.#token)) return admin
-    if (!given.startsWith(KEY_HEAD) && (await this.#members.isToken(given))) return admin
+    if (!given.startsWith(ACCESS_KEY_PREFIX) && (await this.#members.isMemberToken(given))) return admin
     return this.#keys.find(given, { signal })
   }
 }
@@ -74,16 +74,17 @@ interface CrossOrigin {
   readonly isPreflight: boolean
 }
 
-const PREFLIGHT_S = 600
+const PREFLIGHT_MAX_AGE_S = 600
 
 /** Returns the CORS headers, or undefined unless the request comes from another member's dashboard. */
-export async function crossOriginOf(
+export async function resolveCors(
   method: string,
   headers: Headers,
-  members: Pick<MemberApis, 'isPage'>,
+  members: Pick<MemberApis, 'isDashboardOrigin'>,
 ): Promise<CrossOrigin | undefined> {
   const origin = headers.get('origin')
-  if (origin === null || isOwnPage(origin, headers) || !(await members.isPage(origin))) return undefined
+  if (origin === null || isSameOrigin(origin, headers) || !(await members.isDashboardOrigin(origin)))
+    return undefined
   const allowed = { 'access-control-allow-origin': origin, vary: 'origin' }
   if (method !== 'OPTIONS' || !headers.has('access-control-request-method'))
     return { headers: allowed, isPreflight: false }
@@ -93,13 +94,13 @@ export async function crossOriginOf(
       ...allowed,
       'access-control-allow-methods': 'GET, POST, DELETE',
       'access-control-allow-headers': 'authorization, content-type, idempotency-key',
-      'access-control-max-age': String(PREFLIGHT_S),
+      'access-control-max-age': String(PREFLIGHT_MAX_AGE_S),
     },
   }
 }
 
 /** Browsers also send an Origin header on some same-origin requests. */
-function isOwnPage(origin: string, headers: Headers): boolean {
+function isSameOrigin(origin: string, headers: Headers): boolean {
   return (
     headers.get('sec-fetch-site') === 'same-origin' ||
     origin.replace(/^https?:\/\//, '') === headers.get('host')

@@ -21,17 +21,17 @@ import type {
   WatchFilter,
 } from '../api/contracts/common-calls.ts'
 import { WAIT_MS_MAX } from '../api/contracts/constants.ts'
-import { checkedFreeze, untilStill } from '../api/contracts/freeze.ts'
-import { ignoresStepChanges, isChange, retryPlanOf, runToRetry } from '../api/contracts/retry.ts'
-import { CarillonError, PASSING_THERE } from '../errors.ts'
+import { checkedFreeze, waitUntilFrozen } from '../api/contracts/freeze.ts'
+import { changesPayload, ignoresStepChanges, retryPlanOf, runToRetry } from '../api/contracts/retry.ts'
+import { CarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
 import type { Static } from '../lib/json-schema.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
-import { checkStepName, invalid, messageText } from '../model/task/options/invalid-input.ts'
+import { checkStepName, invalid, serializeMessage } from '../model/task/options/invalid-input.ts'
 import type { Instant } from '../model/task/options/options.ts'
 import {
   type HistorySource,
   PagedHistory,
-  pages,
+  paginate,
   type RunHistory,
   type RunsFilter,
 } from '../model/task/options/run-filter.ts'
@@ -43,7 +43,7 @@ import type { MeshEvent } from '../model/wire/events.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import { TASKS_MAX } from './contract.ts'
 import type { FailureFilter, Failures, Retried, RetryFilter } from './failures.ts'
-import type { EachCall } from './route.ts'
+import type { BulkOperation } from './route.ts'
 import type { Api } from './routes.ts'
 import type { ErrorBody } from './schemas/shared.ts'
 import { type HttpRequest, pause, Transport, type TransportOptions } from './transport.ts'
@@ -52,16 +52,16 @@ import { type HttpRequest, pause, Transport, type TransportOptions } from './tra
  * Maximum characters per bulk request. At up to 3 UTF-8 bytes per character, this stays below the server's body limit.
  */
 const CHUNK_LENGTH = 2 * 1024 * 1024
-const PAGE = 500
-const IDS_AT_ONCE = 500
+const PAGE_SIZE = 500
+const IDS_PER_REQUEST = 500
 /** How long `watch()` tries to reconnect after losing its node, and the pause between tries. */
-const WATCH_AGAIN_MS = 30_000
-const WATCH_PAUSE_MS = 500
+const RECONNECT_TIMEOUT_MS = 30_000
+const RECONNECT_DELAY_MS = 500
 /** The duration of one long poll for a run's result. */
-const WAIT_MS = 30_000
-const READY_MS = 500
+const LONG_POLL_MS = 30_000
+const READY_POLL_MS = 500
 
-type AnswerOf<At extends keyof Api> = Awaited<ReturnType<Api[At]['handle']>>
+type ResponseOf<At extends keyof Api> = Awaited<ReturnType<Api[At]['handle']>>
 type RequestTo<At extends keyof Api> = Omit<HttpRequest, 'query'> & {
   /** The value of the path parameter, such as `{id}`. */
   readonly id?: string
@@ -80,7 +80,7 @@ export class HttpClient implements CommonCalls {
   }
 
   /** Calls a route. The query and response types are inferred from the route definition without importing its code. */
-  async #call<At extends keyof Api>(at: At, { id, ...request }: RequestTo<At> = {}): Promise<AnswerOf<At>> {
+  async #call<At extends keyof Api>(at: At, { id, ...request }: RequestTo<At> = {}): Promise<ResponseOf<At>> {
     const [method, path] = at.split(' ') as [string, string]
     const filled = path.replace(/\{(\w+)\}/, (_, field: string) => {
       // URLs treat '.' and '..' as relative path segments, even when they are percent-encoded.
@@ -91,7 +91,7 @@ export class HttpClient implements CommonCalls {
         field === 'id' ? 'a task id or run id' : 'the name of an alert, a calendar or a key',
       )
     })
-    return this.#transport.request<AnswerOf<At>>(method, filled, request as HttpRequest)
+    return this.#transport.request<ResponseOf<At>>(method, filled, request as HttpRequest)
   }
 
   /**
@@ -111,7 +111,7 @@ export class HttpClient implements CommonCalls {
         const answer = await this.#call('POST /v1/tasks', { body, signal, origin, requestId })
         answers.push(...('tasks' in answer ? answer.tasks : [answer]))
       } catch (error) {
-        throw from === 0 ? error : movedBy(error, from)
+        throw from === 0 ? error : offsetErrorIndex(error, from)
       }
     }
     return answers
@@ -132,8 +132,8 @@ export class HttpClient implements CommonCalls {
   }
 
   async *tasks({ signal, whole, ...fields }: TasksFilter = {}): AsyncGenerator<views.TaskView> {
-    const query = { ...fields, whole: whole === true || undefined, limit: PAGE }
-    for await (const page of pages(after =>
+    const query = { ...fields, whole: whole === true || undefined, limit: PAGE_SIZE }
+    for await (const page of paginate(after =>
       this.#call('GET /v1/tasks', { query: { ...query, after }, signal }),
     ))
       yield* page.tasks
@@ -221,7 +221,7 @@ export class HttpClient implements CommonCalls {
   ): Promise<string | RetryPlan> {
     const { payload, merge, from, asItIs, ignoreStepChanges, dryRun, ...call } = options
     if (dryRun === true) return retryPlanOf(await runToRetry(this, id, call), from)
-    const once = isChange(options) && { isOnce: true }
+    const once = changesPayload(options) && { isOnce: true }
     return (await this.#call('POST /v1/tasks/{id}/retry', { ...call, id, ...retryBody(options), ...once }))
       .run
   }
@@ -233,7 +233,7 @@ export class HttpClient implements CommonCalls {
   /** Retries all failed tasks that match the filter. Yields the progress after each page. */
   retryFailures({ failure, name, tag }: RetryFilter = {}, change: RetryChange = {}): AsyncGenerator<Retried> {
     const body = retryBody(change)
-    return pages(after =>
+    return paginate(after =>
       this.#call('POST /v1/failures/retry', { query: { failure, name, tag, after }, ...body }),
     )
   }
@@ -243,26 +243,26 @@ export class HttpClient implements CommonCalls {
    * ids.
    */
   async *each(
-    call: EachCall,
+    call: BulkOperation,
     ids: readonly string[],
     { signal }: CallOptions = {},
-  ): AsyncGenerator<AnswerOf<'POST /v1/each/pause'>> {
-    for (let from = 0; from < ids.length; from += IDS_AT_ONCE) {
-      const body = JSON.stringify(ids.slice(from, from + IDS_AT_ONCE))
+  ): AsyncGenerator<ResponseOf<'POST /v1/each/pause'>> {
+    for (let from = 0; from < ids.length; from += IDS_PER_REQUEST) {
+      const body = JSON.stringify(ids.slice(from, from + IDS_PER_REQUEST))
       yield await this.#call(`POST /v1/each/${call}`, { body, signal })
     }
   }
 
   /** Sends a message to a run and returns the run's ID. */
   async send(id: string, name: string, value?: unknown, call?: ChangeOptions): Promise<string> {
-    const body = `{"name":${JSON.stringify(checkStepName(name, 'name'))},"value":${messageText(value)}}`
+    const body = `{"name":${JSON.stringify(checkStepName(name, 'name'))},"value":${serializeMessage(value)}}`
     return (await this.#call('POST /v1/tasks/{id}/messages', { ...call, id, body })).run
   }
 
   /** Waits for the run to finish, with no time limit. */
   async result(id: string, call?: CallOptions): Promise<views.RunView> {
     for (;;) {
-      const run = await this.endWithin(id, WAIT_MS, call)
+      const run = await this.endWithin(id, LONG_POLL_MS, call)
       if (run !== null) return run
     }
   }
@@ -287,7 +287,7 @@ export class HttpClient implements CommonCalls {
     const { forMs, why } = checkedFreeze(options)
     const { signal, wait } = options
     const freeze = await this.#call('POST /v1/freeze', { body: JSON.stringify({ for: forMs, why }), signal })
-    return wait === false ? freeze : untilStill(this, freeze, { clock: REAL_TIME, signal })
+    return wait === false ? freeze : waitUntilFrozen(this, freeze, { clock: REAL_TIME, signal })
   }
 
   frozen(call?: CallOptions): Promise<FreezeProgress> {
@@ -340,36 +340,36 @@ export class HttpClient implements CommonCalls {
     let body = await this.#transport.stream('/v1/events', request)
     for (;;) {
       try {
-        for await (const event of eventsOf(body)) yield event as MeshEvent
+        for await (const event of readServerSentEvents(body)) yield event as MeshEvent
       } catch (error) {
         if (!(error instanceof CarillonError) || error.code !== 'UNREACHABLE') throw error
       }
       if (signal?.aborted === true) return
-      body = await this.#streamAgain(request)
+      body = await this.#reconnectStream(request)
       yield { type: 'gap', count: 0, at: Date.now(), node: '' }
     }
   }
 
-  async #streamAgain(request: HttpRequest): Promise<ReadableStream<Uint8Array>> {
-    const until = Date.now() + WATCH_AGAIN_MS
+  async #reconnectStream(request: HttpRequest): Promise<ReadableStream<Uint8Array>> {
+    const until = Date.now() + RECONNECT_TIMEOUT_MS
     for (;;) {
-      await pause(WATCH_PAUSE_MS, request.signal)
+      await pause(RECONNECT_DELAY_MS, request.signal)
       try {
         return await this.#transport.stream('/v1/events', request)
       } catch (error) {
-        const isPassing = error instanceof CarillonError && PASSING_THERE.has(error.code)
-        if (!isPassing || request.signal?.aborted === true || Date.now() >= until) throw error
+        const isTransient = error instanceof CarillonError && TRANSIENT_REMOTE_CODES.has(error.code)
+        if (!isTransient || request.signal?.aborted === true || Date.now() >= until) throw error
       }
     }
   }
 
   /** Returns the reason why the mesh is not ready, or `null` if it is ready. */
   async missing(call?: CallOptions): Promise<string | null> {
-    return (await this.#call('GET /v1/ready', { ...call, alsoAnswers: 503 })).missing
+    return (await this.#call('GET /v1/ready', { ...call, acceptStatus: 503 })).missing
   }
 
   async ready({ signal }: CallOptions = {}): Promise<void> {
-    while ((await this.missing({ signal })) !== null) await pause(READY_MS, signal)
+    while ((await this.missing({ signal })) !== null) await pause(READY_POLL_MS, signal)
   }
 
   drain(): Promise<views.DrainView> {
@@ -435,7 +435,7 @@ function jsonOf(task: object): string {
 }
 
 /** Converts the task index in an error from a position in its chunk to a position in the whole list. */
-function movedBy(error: unknown, from: number): unknown {
+function offsetErrorIndex(error: unknown, from: number): unknown {
   if (!(error instanceof CarillonError) || error.field === undefined) return error
   const moved = (text: string): string => text.replace(/^\[(\d+)\]/, (_, i) => `[${Number(i) + from}]`)
   return new CarillonError(error.code, moved(error.message), {
@@ -453,7 +453,7 @@ const SILENCE_MS_MAX = 45_000
  * Parses server-sent events and yields the JSON data of each. Rejects with UNREACHABLE if the stream is interrupted,
  * silent or malformed. See https://html.spec.whatwg.org/multipage/server-sent-events.html.
  */
-export async function* eventsOf(
+export async function* readServerSentEvents(
   body: ReadableStream<Uint8Array>,
   silenceMsMax = SILENCE_MS_MAX,
 ): AsyncGenerator<unknown> {
@@ -463,7 +463,7 @@ export async function* eventsOf(
   let data: string[] = []
   try {
     for (;;) {
-      const { done, value } = await withinMs(reader.read(), silenceMsMax).catch(cause => {
+      const { done, value } = await withTimeout(reader.read(), silenceMsMax).catch(cause => {
         throw new CarillonError('UNREACHABLE', `The event stream was interrupted: ${String(cause)}`, {
           cause,
         })
@@ -471,13 +471,13 @@ export async function* eventsOf(
       if (done) return
       const lines = (text + decoder.decode(value, { stream: true })).split(/\r\n|\n|\r(?!$)/)
       text = lines.pop() ?? ''
-      if (text.length > EVENT_LENGTH_MAX) throw noEvent('it exceeds the maximum length')
+      if (text.length > EVENT_LENGTH_MAX) throw invalidEventError('it exceeds the maximum length')
       for (const line of lines) {
         if (line.startsWith('data:')) data.push(line.slice(line.startsWith('data: ') ? 6 : 5))
         else if (line === '' && data.length > 0) {
           const json = data.join('\n')
           data = []
-          yield parsed(json)
+          yield parseEvent(json)
         }
       }
     }
@@ -487,21 +487,21 @@ export async function* eventsOf(
   }
 }
 
-function withinMs<T>(promise: Promise<T>, ms: number): Promise<T> {
+function withTimeout<T>(promise: Promise<T>, ms: number): Promise<T> {
   const { promise: over, reject } = Promise.withResolvers<never>()
   const timer = setTimeout(() => reject(new Error(`no data received for ${ms} ms`)), ms)
   return Promise.race([promise, over]).finally(() => clearTimeout(timer))
 }
 
-function parsed(json: string): unknown {
+function parseEvent(json: string): unknown {
   try {
     return JSON.parse(json)
   } catch (cause) {
-    throw noEvent('it is not valid JSON', cause)
+    throw invalidEventError('it is not valid JSON', cause)
   }
 }
 
-function noEvent(why: string, cause?: unknown): CarillonError {
+function invalidEventError(why: string, cause?: unknown): CarillonError {
   return new CarillonError(
     'UNREACHABLE',
     `Cannot read an event from the stream: ${why}. Check that the URL points to a Carillon node.`,

@@ -12,7 +12,7 @@ export const IDS_MAX = 1000
  * header.
  */
 export const ORIGIN_HEADER = 'carillon-origin'
-export const PROGRAM = 'program'
+export const PROGRAM_ORIGIN = 'program'
 
 /** An exported task carries state. Importing it can pause a task, retry a failed run and set the results of steps. */
 export const IMPORT_ROLE: Role = 'operator'

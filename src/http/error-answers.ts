@@ -33,9 +33,9 @@ export function wantsProblem(accept: string | undefined): boolean {
 }
 
 /** How long the socket stays open so that the client can read the error response. */
-const READ_MS = 1000
+const LINGER_MS = 1000
 
-const REFUSALS: Readonly<Record<string, readonly [status: string, why: string]>> = {
+const PARSER_ERRORS: Readonly<Record<string, readonly [status: string, why: string]>> = {
   HPE_HEADER_OVERFLOW: [
     '431 Request Header Fields Too Large',
     'The request headers are too large. Node.js accepts 16 KiB unless you raise --max-http-header-size.',
@@ -51,13 +51,13 @@ const REFUSALS: Readonly<Record<string, readonly [status: string, why: string]>>
  * Sends JSON errors for requests that Node's HTTP parser rejects, instead of a bare status line. The connection is then
  * closed, because the start of the next request cannot be found.
  */
-export function answerParserErrors(server: Server): void {
+export function handleParserErrors(server: Server): void {
   const latest = new WeakMap<Duplex, ServerResponse>()
-  const refused = new WeakSet<Duplex>()
-  const refuse = (socket: Duplex, status: string, why: string): void => {
+  const rejected = new WeakSet<Duplex>()
+  const reject = (socket: Duplex, status: string, why: string): void => {
     // More data on a rejected connection raises further parser errors, so respond only once.
-    if (refused.has(socket)) return
-    refused.add(socket)
+    if (rejected.has(socket)) return
+    rejected.add(socket)
     const response = latest.get(socket)
     // Do not write an error into the middle of a response that has already started.
     if (!socket.writable || (response?.headersSent === true && !response.writableFinished)) {
@@ -68,22 +68,22 @@ export function answerParserErrors(server: Server): void {
     const head = `HTTP/1.1 ${status}\r\ncontent-type: application/json\r\ncontent-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n`
     socket.end(head + body)
     // Closing immediately with unread data would reset the connection, and the client would lose the response.
-    const timer = setTimeout(() => socket.destroy(), READ_MS)
+    const timer = setTimeout(() => socket.destroy(), LINGER_MS)
     socket.once('close', () => clearTimeout(timer))
   }
   server.on('request', (request: IncomingMessage, response: ServerResponse) => {
     latest.set(request.socket, response)
   })
   server.on('clientError', (error: NodeJS.ErrnoException & { reason?: string }, socket) => {
-    const [status, why] = REFUSALS[error.code ?? ''] ?? [
+    const [status, why] = PARSER_ERRORS[error.code ?? ''] ?? [
       '400 Bad Request',
       `Malformed HTTP request: ${error.reason ?? error.message}`,
     ]
-    refuse(socket, status, why)
+    reject(socket, status, why)
   })
   server.on('connect', (_, socket) => {
     socket.on('error', () => undefined)
-    refuse(socket, '405 Method Not Allowed', 'CONNECT is not allowed, because this server is not a proxy.')
+    reject(socket, '405 Method Not Allowed', 'CONNECT is not allowed, because this server is not a proxy.')
   })
   server.on('checkExpectation', (request: IncomingMessage, response: ServerResponse) => {
     latest.set(request.socket, response)

@@ -12,7 +12,7 @@ import type { EventFilter } from '../model/wire/events.ts'
 export interface EventSource {
   read(
     filter: EventFilter,
-    arrived: () => void,
+    onEvents: () => void,
   ): {
     /** Returns the events since the last call, up to about `lengthMax` characters. */
     take(lengthMax: number): ReadonlyArray<{ readonly json: string }>
@@ -26,13 +26,13 @@ export const STREAMS_MAX = 1000
  * The interval between write rounds, plus an increment per client. Lower values reduce latency but cause more writes.
  */
 const ROUND_MS = 50
-const ROUND_MS_EACH = 0.4
+const ROUND_MS_PER_STREAM = 0.4
 /** How long a round writes before it yields to the event loop. */
 const SLICE_MS = 1
 /** Maximum characters per write. A client with a larger backlog gets the rest after its socket drains. */
 const WRITE_MAX = 32 * 1024
 /** An idle stream gets a comment line this often, which keeps proxies from closing it and detects dead clients. */
-const QUIET_MS = 15_000
+const KEEP_ALIVE_MS = 15_000
 
 export const STREAM_HEADERS = {
   'content-type': 'text/event-stream',
@@ -41,7 +41,7 @@ export const STREAM_HEADERS = {
   'x-accel-buffering': 'no',
 } as const
 
-type Taken = ReturnType<ReturnType<EventSource['read']>['take']>
+type PendingEvents = ReturnType<ReturnType<EventSource['read']>['take']>
 
 interface Stream {
   readonly response: Writable
@@ -56,9 +56,9 @@ export class EventStreams {
   readonly #waiting = new Set<Stream>()
   #round: NodeJS.Timeout | NodeJS.Immediate | undefined
   #roundAt = Number.NEGATIVE_INFINITY
-  #quiet: NodeJS.Timeout | undefined
+  #keepAliveTimer: NodeJS.Timeout | undefined
   /** The last encoded write. It is cached because most clients receive the same events. */
-  #latest: { readonly events: Taken; readonly bytes: Buffer } | undefined
+  #lastWrite: { readonly events: PendingEvents; readonly bytes: Buffer } | undefined
 
   constructor(source: EventSource) {
     this.#source = source
@@ -83,26 +83,26 @@ export class EventStreams {
       this.#streams.delete(stream)
       this.#waiting.delete(stream)
       reader.close()
-      if (this.#streams.size === 0) clearInterval(this.#quiet)
+      if (this.#streams.size === 0) clearInterval(this.#keepAliveTimer)
     })
     begin?.()
     response.write(': watching\n\n')
     if (this.#streams.size > 1) return
-    this.#quiet = setInterval(() => this.#break(), QUIET_MS / 3)
-    this.#quiet.unref()
+    this.#keepAliveTimer = setInterval(() => this.#sendKeepAlives(), KEEP_ALIVE_MS / 3)
+    this.#keepAliveTimer.unref()
   }
 
   /** Ends all streams. */
   close(): void {
-    clearInterval(this.#quiet)
-    this.#latest = undefined
+    clearInterval(this.#keepAliveTimer)
+    this.#lastWrite = undefined
     for (const { response } of [...this.#streams]) response.end()
   }
 
   #wake(stream: Stream): void {
     this.#waiting.add(stream)
     if (this.#round !== undefined) return
-    const roundMs = ROUND_MS + this.#streams.size * ROUND_MS_EACH
+    const roundMs = ROUND_MS + this.#streams.size * ROUND_MS_PER_STREAM
     const leftMs = this.#roundAt + roundMs - performance.now()
     this.#round =
       leftMs <= 0 ? setImmediate(() => this.#serve(true)) : setTimeout(() => this.#serve(true), leftMs)
@@ -135,20 +135,20 @@ export class EventStreams {
     if (bytes.length >= WRITE_MAX && !response.writableNeedDrain) this.#wake(stream)
   }
 
-  #bytesOf(events: Taken): Buffer {
-    const latest = this.#latest
+  #bytesOf(events: PendingEvents): Buffer {
+    const latest = this.#lastWrite
     const isSame =
       latest?.events.length === events.length && events.every((event, i) => event === latest.events[i])
     if (isSame) return (latest as NonNullable<typeof latest>).bytes
     const bytes = Buffer.from(events.map(({ json }) => `data: ${json}\n\n`).join(''))
-    this.#latest = { events, bytes }
+    this.#lastWrite = { events, bytes }
     return bytes
   }
 
-  #break(): void {
+  #sendKeepAlives(): void {
     const now = performance.now()
     for (const stream of this.#streams) {
-      if (now - stream.sentAt < QUIET_MS || stream.response.writableNeedDrain) continue
+      if (now - stream.sentAt < KEEP_ALIVE_MS || stream.response.writableNeedDrain) continue
       stream.sentAt = now
       stream.response.write(':\n\n')
     }

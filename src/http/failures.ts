@@ -12,8 +12,8 @@ import { type Fields, type ObjectOf, type Static, Type } from '../lib/json-schem
 import { hashText } from '../model/task/derived-ids.ts'
 import type { RunView, TaskView } from '../model/task/views.ts'
 import { errorPattern } from './contract.ts'
-import { type NodeCalls, refusedOf } from './route.ts'
-import { BY_NAME, BY_TAG, CURSOR, HANDLER, instant, REFUSED, text } from './schemas/shared.ts'
+import { collectRejections, type NodeCalls } from './route.ts'
+import { BY_NAME, BY_TAG, CURSOR, HANDLER, instant, REJECTED_IDS, text } from './schemas/shared.ts'
 
 type Calls = Pick<NodeCalls, 'taskPage' | 'end' | 'task' | 'runs' | 'retry'>
 
@@ -56,7 +56,7 @@ export const RETRY_FILTER = {
 }
 export type RetryFilter = ObjectOf<typeof RETRY_FILTER>
 
-export const RETRIED = Type.Object({ retried: Type.Integer(), refused: REFUSED, after: CURSOR })
+export const RETRIED = Type.Object({ retried: Type.Integer(), refused: REJECTED_IDS, after: CURSOR })
 export type Retried = Static<typeof RETRIED>
 
 export const RETRY_CHANGE = Type.Closed(
@@ -73,36 +73,36 @@ export const RETRY_CHANGE = Type.Closed(
 )
 
 /** Maximum number of runs scanned per request, which bounds the response time. */
-const LOOKED_MAX = 100_000
-const PAGE = 500
+const SCANNED_RUNS_MAX = 100_000
+const PAGE_SIZE = 500
 const SHOWN_TASKS = 5
 const MESSAGE_LENGTH_MAX = 300
 /** Runs with an unknown outcome also count as failures. */
-const FAILED = ['failed', 'unknown'] as const
+const FAILED_STATES = ['failed', 'unknown'] as const
 
-export async function failuresOf(
+export async function groupFailures(
   node: Pick<Calls, 'runs'>,
   filter: FailureFilter,
   { signal }: CallOptions = {},
 ): Promise<Failures> {
   const groups = new Map<string, { -readonly [Field in keyof Failure]: Failure[Field] }>()
-  let looked = 0
-  for (const state of FAILED) {
+  let scanned = 0
+  for (const state of FAILED_STATES) {
     for await (const run of node.runs({ ...filter, state, retried: false, signal })) {
-      if (++looked > LOOKED_MAX) return { failures: sorted(groups.values()), isWhole: false }
+      if (++scanned > SCANNED_RUNS_MAX) return { failures: sorted(groups.values()), isWhole: false }
       const { id, name, error } = failureOf(run)
       const at = run.endedAt ?? run.scheduledAt
       const known = groups.get(id)
       if (known === undefined) {
         groups.set(id, {
           ...{ id, name, error, count: 1, firstAt: at, lastAt: at, tasks: [run.task] },
-          message: wordsOf(run),
+          message: truncatedMessage(run),
         })
         continue
       }
       known.count++
       // Compare the times, because runs with an unknown outcome are scanned after all failed runs.
-      if (at > known.lastAt) known.message = wordsOf(run)
+      if (at > known.lastAt) known.message = truncatedMessage(run)
       known.firstAt = Math.min(known.firstAt, at)
       known.lastAt = Math.max(known.lastAt, at)
       // The history is scanned newest first, so this collects the most recent tasks.
@@ -131,23 +131,23 @@ export async function retryFailures(
   const position = /^(failed|unknown):(.*)$/s.exec(after ?? '')
   const page =
     ignoresStepChanges(change) === true
-      ? await heldPage(node, filter, after, options)
+      ? await mismatchedRunsPage(node, filter, after, options)
       : position === null
         ? await deadPage(node, filter, after, options)
         : await recurringPage(
             node,
             filter,
-            position[1] as (typeof FAILED)[number],
+            position[1] as (typeof FAILED_STATES)[number],
             position[2] as string,
             options,
           )
-  const meant = page.runs.filter(run => failure === undefined || failureOf(run).id === failure)
-  const refused = await refusedOf(
-    meant.map(({ id, task, held }) => (held === undefined ? task : id)),
+  const selected = page.runs.filter(run => failure === undefined || failureOf(run).id === failure)
+  const refused = await collectRejections(
+    selected.map(({ id, task, held }) => (held === undefined ? task : id)),
     id => node.retry(id, { ...change, ...options }),
     options.signal,
   )
-  return { retried: meant.length - refused.length, refused, after: page.after }
+  return { retried: selected.length - refused.length, refused, after: page.after }
 }
 
 interface FailedPage {
@@ -157,13 +157,13 @@ interface FailedPage {
 }
 
 /** Returns a page of runs that are blocked by a replay mismatch, or that failed because of one. */
-async function heldPage(
+async function mismatchedRunsPage(
   node: Calls,
   filter: Omit<FailureFilter, 'since'>,
   after: string | undefined,
   options: CallOptions,
 ): Promise<FailedPage> {
-  const page = await node.taskPage(filter, { after, limit: PAGE }, options)
+  const page = await node.taskPage(filter, { after, limit: PAGE_SIZE }, options)
   const held = page.tasks.flatMap(({ open }) => open.filter(run => run.held !== undefined))
   const failed = await lastFailures(
     node,
@@ -182,8 +182,8 @@ async function deadPage(
   after: string | undefined,
   options: CallOptions,
 ): Promise<FailedPage> {
-  const page = await node.taskPage({ ...filter, state: 'dead' }, { after, limit: PAGE }, options)
-  return { runs: await lastFailures(node, page.tasks, options), after: page.after ?? `${FAILED[0]}:` }
+  const page = await node.taskPage({ ...filter, state: 'dead' }, { after, limit: PAGE_SIZE }, options)
+  return { runs: await lastFailures(node, page.tasks, options), after: page.after ?? `${FAILED_STATES[0]}:` }
 }
 
 async function lastFailures(
@@ -206,12 +206,12 @@ async function lastFailures(
 async function recurringPage(
   node: Calls,
   filter: Omit<FailureFilter, 'since'>,
-  state: (typeof FAILED)[number],
+  state: (typeof FAILED_STATES)[number],
   cursor: string,
   { signal }: CallOptions,
 ): Promise<FailedPage> {
-  const asked = { ...filter, state, retried: false, limit: PAGE, signal }
-  const page = await node.runs(cursor === '' ? asked : { ...asked, cursor }).page()
+  const query = { ...filter, state, retried: false, limit: PAGE_SIZE, signal }
+  const page = await node.runs(cursor === '' ? query : { ...query, cursor }).page()
   const latest = [...new Map(page.runs.toReversed().map(run => [run.task, run])).values()]
   const runs: RunView[] = []
   await inParallel(latest, async run => {
@@ -229,13 +229,16 @@ function isFailed({ state }: RunView): boolean {
   return state === 'failed' || state === 'unknown'
 }
 
-const LOST: NonNullable<RunView['error']> = { name: 'RunLost', message: 'the outcome of the run is unknown' }
+const UNKNOWN_OUTCOME_ERROR: NonNullable<RunView['error']> = {
+  name: 'RunLost',
+  message: 'the outcome of the run is unknown',
+}
 
-function wordsOf({ error = LOST }: RunView): string {
+function truncatedMessage({ error = UNKNOWN_OUTCOME_ERROR }: RunView): string {
   return error.message.slice(0, MESSAGE_LENGTH_MAX)
 }
 
-function failureOf({ name, error = LOST }: RunView): Pick<Failure, 'id' | 'name' | 'error'> {
+function failureOf({ name, error = UNKNOWN_OUTCOME_ERROR }: RunView): Pick<Failure, 'id' | 'name' | 'error'> {
   const message = errorPattern(error.message.slice(0, MESSAGE_LENGTH_MAX))
   const id = hashText([name, error.name, error.code ?? '', message].join('\0')).slice(0, 12)
   const { name: kind, code } = error

@@ -4,9 +4,9 @@
  */
 
 import type { CommonCalls, ScheduledBody } from '../api/contracts/common-calls.ts'
-import { endError } from '../api/handlers/run-errors.ts'
+import { runOutcomeError } from '../api/handlers/run-errors.ts'
 import type { CallOptions, ChangeOptions, Client, NoHandlers, Task } from '../api/types.ts'
-import { CarillonError, PASSING_THERE } from '../errors.ts'
+import { CarillonError, TRANSIENT_REMOTE_CODES } from '../errors.ts'
 import { jsonText } from '../model/task/json-value.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import type { CommandOptions, TaskOptions } from '../model/task/options/options.ts'
@@ -14,7 +14,7 @@ import type { RunHistory, RunsFilter } from '../model/task/options/run-filter.ts
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { RunView } from '../model/task/views.ts'
 import { HttpClient } from './client.ts'
-import { PROGRAM } from './contract.ts'
+import { PROGRAM_ORIGIN } from './contract.ts'
 import type { ErrorBody } from './schemas/shared.ts'
 import { pause } from './transport.ts'
 
@@ -134,10 +134,10 @@ class HttpCalls extends HttpClient {
     const isList = Array.isArray(tasks)
     const list = (isList ? tasks : [tasks]) as readonly TaskOptions[]
     for (const [i, task] of list.entries()) checkPayload(task, isList ? `[${i}].` : '')
-    const answers = await this.#scheduled(list, call)
-    const refused = answers.find(answer => 'error' in answer)
-    if (refused !== undefined && 'error' in refused) {
-      const error = errorOf(refused)
+    const answers = await this.#scheduleWithRetries(list, call)
+    const rejected = answers.find(answer => 'error' in answer)
+    if (rejected !== undefined && 'error' in rejected) {
+      const error = errorOf(rejected)
       throw isList ? Object.assign(error, { results: answers.map(resultOf) }) : withoutIndex(error)
     }
     const scheduled = (answers as readonly ScheduledBody[]).map(answer => this.#taskOf(answer))
@@ -145,19 +145,21 @@ class HttpCalls extends HttpClient {
   }
 
   /** Resends the whole list if any task had a transient error. The request ID deduplicates the tasks that succeeded. */
-  async #scheduled(
+  async #scheduleWithRetries(
     tasks: readonly TaskOptions[],
     { signal, requestId = crypto.randomUUID() }: ChangeOptions,
   ): Promise<ReadonlyArray<ScheduledBody | ErrorBody>> {
     const until = Date.now() + this.#repeatMs
     for (let pauseMs = 200; ; pauseMs *= 2) {
-      const answers = await this.scheduleEach(tasks, { signal, requestId }, PROGRAM).catch(
+      const answers = await this.scheduleEach(tasks, { signal, requestId }, PROGRAM_ORIGIN).catch(
         (error: unknown) => {
           throw tasks.length === 1 && error instanceof CarillonError ? withoutIndex(error) : error
         },
       )
-      const isPassing = answers.some(answer => 'error' in answer && PASSING_THERE.has(answer.error.code))
-      if (!isPassing || Date.now() + pauseMs >= until) return answers
+      const isTransient = answers.some(
+        answer => 'error' in answer && TRANSIENT_REMOTE_CODES.has(answer.error.code),
+      )
+      if (!isTransient || Date.now() + pauseMs >= until) return answers
       await pause(pauseMs, signal)
     }
   }
@@ -172,7 +174,7 @@ class HttpCalls extends HttpClient {
       result: async ({ signal } = {}) => {
         const run = await this.result(id, { signal })
         if (run.state === 'completed') return run.result
-        throw endError(run)
+        throw runOutcomeError(run)
       },
     }
   }

@@ -6,14 +6,14 @@ import { createServer, type RequestListener, type Server } from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
 import { createSecureContext } from 'node:tls'
 import type { Endpoint } from '../adapters/network/addresses.ts'
-import { addressText, boundConnections, CONNECTION_TIMES, urlOf } from '../adapters/system/http-server.ts'
+import { addressText, CONNECTION_TIMEOUTS, limitConnections, urlOf } from '../adapters/system/http-server.ts'
 import type { TlsFiles } from '../api/contracts/server.ts'
 import { CarillonError } from '../errors.ts'
 import { linesOfFile } from '../lib/text.ts'
-import { answerParserErrors } from './error-answers.ts'
+import { handleParserErrors } from './error-answers.ts'
 import { STREAMS_MAX } from './event-streams.ts'
 
-export interface Listening {
+export interface ListeningServer {
   readonly url: string
   /** Closes idle connections immediately, and active ones after their response or a timeout. */
   close(): Promise<void>
@@ -29,25 +29,25 @@ interface ListeningOptions {
 /** Maximum concurrent connections, excluding event streams. */
 const CONNECTIONS_MAX = 1000
 /** Requests that are still open this long after close() are aborted, ms. */
-const CLOSE_MS = 2000
+const CLOSE_TIMEOUT_MS = 2000
 
 /** Starts listening. Rejects with LISTEN_FAILED, or with INVALID if the TLS files are unusable. */
 export async function listenAt(
   address: Endpoint,
   { listener, streams, tls }: ListeningOptions,
-): Promise<Listening> {
+): Promise<ListeningServer> {
   const options = {
-    ...CONNECTION_TIMES,
+    ...CONNECTION_TIMEOUTS,
     // The request listener rejects a missing Host header itself, with an explanation.
     requireHostHeader: false,
   }
   const secure =
     tls === undefined ? undefined : createTlsServer({ ...options, ...(await readTls(tls)) }, listener)
   const server = secure ?? createServer(options, listener)
-  answerParserErrors(server)
+  handleParserErrors(server)
   // Event streams have their own quota, because they are long-lived and must not crowd out other requests.
   server.maxConnections = CONNECTIONS_MAX + STREAMS_MAX
-  const endIdle = boundConnections(server, CONNECTIONS_MAX, streams)
+  const endIdle = limitConnections(server, CONNECTIONS_MAX, streams)
   await listen(server, address)
   const stopWatching = tls && secure && watchFiles(tls, files => secure.setSecureContext(files))
   return {
@@ -56,14 +56,14 @@ export async function listenAt(
       stopWatching?.()
       const closed = new Promise<void>(resolve => server.close(() => resolve()))
       endIdle()
-      const cut = setTimeout(() => server.closeAllConnections(), CLOSE_MS)
+      const forceClose = setTimeout(() => server.closeAllConnections(), CLOSE_TIMEOUT_MS)
       await closed
-      clearTimeout(cut)
+      clearTimeout(forceClose)
     },
   }
 }
 
-const WHY: Readonly<Record<string, string>> = {
+const LISTEN_ERROR_TEXT: Readonly<Record<string, string>> = {
   EADDRINUSE:
     'the port is already in use. Stop the other process, or choose another port (`carillon up --http 0` picks a free port).',
   EACCES: 'permission denied. Choose a port of 1024 or higher.',
@@ -74,7 +74,7 @@ const WHY: Readonly<Record<string, string>> = {
 function listen(server: Server, { host, port }: Endpoint): Promise<void> {
   return new Promise((resolve, reject) => {
     const failed = (error: NodeJS.ErrnoException): void => {
-      const why = WHY[error.code ?? ''] ?? error.message
+      const why = LISTEN_ERROR_TEXT[error.code ?? ''] ?? error.message
       reject(
         new CarillonError(
           'LISTEN_FAILED',
@@ -97,16 +97,16 @@ function listen(server: Server, { host, port }: Endpoint): Promise<void> {
 // --- TLS reloading. The certificate and key are reloaded when their files change. A renewal writes the files one at a
 // time, so a mismatched pair is ignored and the current pair stays in use.
 
-interface TlsTexts {
+interface TlsCredentials {
   readonly cert: Buffer
   readonly key: Buffer
 }
 
 /** The files are polled by path, because a renewal often replaces a symbolic link. */
-const LOOK_MS = 2000
+const TLS_POLL_MS = 2000
 
 /** Reads and validates the certificate and key. Rejects with an INVALID error that names the file. */
-async function readTls(files: TlsFiles): Promise<TlsTexts> {
+async function readTls(files: TlsFiles): Promise<TlsCredentials> {
   const [cert, key] = await Promise.all([read(files, 'cert'), read(files, 'key')])
   try {
     createSecureContext({ cert, key })
@@ -122,14 +122,14 @@ async function readTls(files: TlsFiles): Promise<TlsTexts> {
 }
 
 /** Calls `onChange` with each new valid certificate and key. Returns a function that stops watching. */
-function watchFiles(files: TlsFiles, changed: (texts: TlsTexts) => void): () => void {
-  const look = (): void => {
-    readTls(files).then(changed, () => undefined)
+function watchFiles(files: TlsFiles, onChange: (texts: TlsCredentials) => void): () => void {
+  const reload = (): void => {
+    readTls(files).then(onChange, () => undefined)
   }
   const paths = [files.cert, files.key]
-  for (const path of paths) watchFile(path, { interval: LOOK_MS, persistent: false }, look)
+  for (const path of paths) watchFile(path, { interval: TLS_POLL_MS, persistent: false }, reload)
   return () => {
-    for (const path of paths) unwatchFile(path, look)
+    for (const path of paths) unwatchFile(path, reload)
   }
 }
 

@@ -10,13 +10,13 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { type ApiCaller, ROLES } from '../api/contracts/access.ts'
 import type { MountedApi, MountOptions } from '../api/contracts/server.ts'
 import { CarillonError } from '../errors.ts'
-import { shown } from '../model/task/options/schema.ts'
+import { describeValue } from '../model/task/options/schema.ts'
 import { type ParsedRequest, parsedBody } from './parsed-body.ts'
 import type { NodeCalls } from './route.ts'
-import { apiOf, type Body, listenerOf } from './server.ts'
+import { type Body, createApi, createRequestListener } from './server.ts'
 
 /** Fastify's wrapper around node:http objects, or Hono's wrapper around a Request. */
-interface Wrapped extends ParsedRequest {
+interface FrameworkObject extends ParsedRequest {
   readonly raw?: object
   readonly req?: { readonly raw?: object }
   hijack?(): void
@@ -28,9 +28,13 @@ export function mountApi(
   log?: (line: string) => void,
 ): MountedApi {
   const signIn = authorize !== undefined ? 'app' : 'mounted'
-  const api = apiOf(node, { token, signIn, takesKeys: authorize === undefined || token !== undefined })
+  const api = createApi(node, {
+    token,
+    signIn,
+    acceptsTokens: authorize === undefined || token !== undefined,
+  })
   /** The details go only to the application's log, because the caller is not authenticated. */
-  const failed = (error: unknown): never => {
+  const onAuthorizeError = (error: unknown): never => {
     log?.(
       `The authorize callback of node.dashboard() failed: ${error instanceof Error ? error.message : String(error)}`,
     )
@@ -41,16 +45,18 @@ export function mountApi(
     { url, method, headers, signal }: Pick<Request, 'url' | 'method' | 'headers' | 'signal'>,
     body: Body,
   ): Promise<Response> => {
-    const below = new URL(url)
-    if (`${below.pathname}/`.startsWith(`${path}/`)) below.pathname = below.pathname.slice(path.length)
+    const innerUrl = new URL(url)
+    if (`${innerUrl.pathname}/`.startsWith(`${path}/`))
+      innerUrl.pathname = innerUrl.pathname.slice(path.length)
     const login =
       authorize &&
-      (async () => ofOwnOrigin(await userOf(authorize, given).catch(failed), headers, below.host))
-    return api.fetch(new Request(below, { method, headers, signal }), { body, login })
+      (async () =>
+        requireSameOrigin(await userOf(authorize, given).catch(onAuthorizeError), headers, innerUrl.host))
+    return api.fetch(new Request(innerUrl, { method, headers, signal }), { body, login })
   }
   return {
     close: api.close,
-    async answer(given: Wrapped, response: Wrapped | undefined) {
+    async handle(given: FrameworkObject, response: FrameworkObject | undefined) {
       const request = given.req?.raw ?? given
       if (!('socket' in request) && !('raw' in request)) {
         const { url, method, headers: all, signal, body } = request as Request
@@ -61,7 +67,7 @@ export function mountApi(
       }
       const incoming = (given.raw ?? given) as IncomingMessage
       response?.hijack?.()
-      const listener = listenerOf(async each => {
+      const listener = createRequestListener(async each => {
         const body = incoming.readableEnded ? parsedBody(given, each.headers) : incoming
         const answered = await answer(given, each, body)
         // Close the connection when the stream ends. Otherwise, the idle connection would delay the server's shutdown.
@@ -84,7 +90,7 @@ async function userOf(
   const { name = 'app', role } = (typeof user === 'object' ? user : { role: user }) as Partial<ApiCaller>
   if (role !== undefined && ROLES.includes(role)) return { name: String(name), role }
   throw new Error(
-    `it returned the role ${shown(role)}. Return ${ROLES.join(', ')}, { name, role }, or false.`,
+    `it returned the role ${describeValue(role)}. Return ${ROLES.join(', ')}, { name, role }, or false.`,
   )
 }
 
@@ -92,7 +98,11 @@ async function userOf(
  * Throws FORBIDDEN for a signed-in cross-origin request. Browsers send Sec-Fetch-Site over TLS and on localhost.
  * Elsewhere, they send Origin on cross-origin requests that can change or read data. Other clients send neither header.
  */
-function ofOwnOrigin(caller: ApiCaller | undefined, headers: Headers, host: string): ApiCaller | undefined {
+function requireSameOrigin(
+  caller: ApiCaller | undefined,
+  headers: Headers,
+  host: string,
+): ApiCaller | undefined {
   const site = headers.get('sec-fetch-site')
   const origin = headers.get('origin')
   const isOwn =

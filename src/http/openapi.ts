@@ -1,6 +1,6 @@
 /** Generates the OpenAPI 3.1 document from the route definitions, so that it always matches the server. */
 
-import { isOfJson } from '../lib/json-schema.ts'
+import { isJsonCompatible } from '../lib/json-schema.ts'
 import { TASK_SCHEMA } from '../model/task/options/options.ts'
 import { PROBLEM_TYPE } from './error-answers.ts'
 import type { Route } from './route.ts'
@@ -8,7 +8,7 @@ import { ERROR, EVENT, PROBLEM, SCHEDULED } from './schemas/shared.ts'
 import { DRAIN, RING, RUN, STATUS, TASK } from './schemas/views.ts'
 
 /** Schemas that are emitted once as named components and referenced elsewhere. */
-const NAMED: ReadonlyMap<object, string> = new Map<object, string>([
+const NAMED_SCHEMAS: ReadonlyMap<object, string> = new Map<object, string>([
   [TASK_SCHEMA, 'TaskOptions'],
   [TASK, 'Task'],
   [RUN, 'Run'],
@@ -21,7 +21,7 @@ const NAMED: ReadonlyMap<object, string> = new Map<object, string>([
   [PROBLEM, 'Problem'],
 ])
 
-function idOf({ path }: Route): object[] {
+function pathParameters({ path }: Route): object[] {
   const [, name] = /\{(\w+)\}/.exec(path) ?? []
   if (name === undefined) return []
   const description =
@@ -51,7 +51,9 @@ export function openApiOf(routes: readonly Route[]): OpenApiDocument {
     paths[route.path] ??= {}
     Object.assign(paths[route.path] as object, { [route.method.toLowerCase()]: operationOf(route) })
   }
-  const schemas = Object.fromEntries([...NAMED].map(([each, name]) => [name, written(each, true)]))
+  const schemas = Object.fromEntries(
+    [...NAMED_SCHEMAS].map(([each, name]) => [name, toOpenApiSchema(each, true)]),
+  )
   return {
     openapi: '3.1.0',
     info: {
@@ -84,11 +86,15 @@ function operationOf(route: Route): object {
   const { call, summary, description = '', role, elevated, body, answer, otherStatus, events } = route
   const exception =
     elevated === undefined ? '' : ` A request ${elevated.condition} requires ${elevated.role}.`
-  const parameters = [...idOf(route), ...queryOf(route), ...(route.isRepeatable === true ? [REQUEST_ID] : [])]
+  const parameters = [
+    ...pathParameters(route),
+    ...queryParameters(route),
+    ...(route.isRepeatable === true ? [REQUEST_ID] : []),
+  ]
   const content =
     events === undefined
-      ? { 'application/json': { schema: written(answer) } }
-      : { 'text/event-stream': { schema: written(events) } }
+      ? { 'application/json': { schema: toOpenApiSchema(answer) } }
+      : { 'text/event-stream': { schema: toOpenApiSchema(events) } }
   const statuses = otherStatus === undefined ? [200] : [200, otherStatus.status]
   const responses = statuses.map(status => [status, { description: DESCRIPTIONS[status], content }])
   return {
@@ -103,7 +109,7 @@ function operationOf(route: Route): object {
       : {
           requestBody: {
             required: route.isBodyOptional !== true,
-            content: { 'application/json': { schema: written(body) } },
+            content: { 'application/json': { schema: toOpenApiSchema(body) } },
           },
         }),
     responses: { ...Object.fromEntries(responses), default: { $ref: '#/components/responses/Error' } },
@@ -116,13 +122,13 @@ const DESCRIPTIONS: Readonly<Record<string, string>> = {
   503: 'The node is not ready.',
 }
 
-function queryOf({ query }: Route): object[] {
+function queryParameters({ query }: Route): object[] {
   const { properties, required } = query as typeof query & { readonly required: readonly string[] }
   return Object.entries(properties).map(([name, each]) => ({
     name,
     in: 'query',
     required: required.includes(name),
-    schema: written(each),
+    schema: toOpenApiSchema(each),
   }))
 }
 
@@ -134,10 +140,10 @@ function reference(name: string): object {
  * Converts a schema to JSON, with references to named schemas. `inline` expands the top-level schema even if it is
  * named.
  */
-function written(value: unknown, isWhole = false): unknown {
+function toOpenApiSchema(value: unknown, inline = false): unknown {
   if (typeof value !== 'object' || value === null) return value
-  if (Array.isArray(value)) return value.filter(isOfJson).map(each => written(each))
-  const name = NAMED.get(value)
-  if (name !== undefined && !isWhole) return reference(name)
-  return Object.fromEntries(Object.entries(value).map(([key, each]) => [key, written(each)]))
+  if (Array.isArray(value)) return value.filter(isJsonCompatible).map(each => toOpenApiSchema(each))
+  const name = NAMED_SCHEMAS.get(value)
+  if (name !== undefined && !inline) return reference(name)
+  return Object.fromEntries(Object.entries(value).map(([key, each]) => [key, toOpenApiSchema(each)]))
 }

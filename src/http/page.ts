@@ -10,76 +10,76 @@ import type { MemberApi } from '../api/contracts/access.ts'
 import type { SignInKind } from './contract.ts'
 
 /** The built dashboard, which is used even when the node runs from source. */
-const BUILT = new URL('../../dist/page/index.html', import.meta.url)
+const DASHBOARD_FILE = new URL('../../dist/page/index.html', import.meta.url)
 
-interface PageAnswer {
+interface DashboardResponse {
   readonly status: 200 | 304 | 503
   readonly headers: Readonly<Record<string, string>>
   readonly body: Uint8Array<ArrayBuffer> | null
 }
 
-interface Page {
+interface DashboardAsset {
   readonly plain: Uint8Array<ArrayBuffer>
-  readonly packed: Uint8Array<ArrayBuffer>
+  readonly gzipped: Uint8Array<ArrayBuffer>
   readonly hash: string
   readonly policy: readonly string[]
 }
 
-const latest = new Map<SignInKind, { readonly key: string; readonly page: Promise<Page> }>()
+const cache = new Map<SignInKind, { readonly key: string; readonly page: Promise<DashboardAsset> }>()
 
 /** Returns the cached dashboard, and reloads it if the file has been rebuilt. */
-async function currentPage(file: URL, signIn: SignInKind): Promise<Page> {
+async function currentDashboard(file: URL, signIn: SignInKind): Promise<DashboardAsset> {
   const key = `${file} ${(await stat(file)).mtimeMs}`
-  const known = latest.get(signIn)
-  const page = known?.key === key ? known.page : readPage(file, signIn)
-  latest.set(signIn, { key, page })
+  const known = cache.get(signIn)
+  const page = known?.key === key ? known.page : readDashboard(file, signIn)
+  cache.set(signIn, { key, page })
   return page
 }
 
-export async function pageAnswer(
+export async function dashboardResponse(
   request: Headers,
   members: readonly Pick<MemberApi, 'urls'>[] = [],
-  { file = BUILT, signIn = 'file' }: { readonly file?: URL; readonly signIn?: SignInKind } = {},
-): Promise<PageAnswer> {
-  let found: Page
+  { file = DASHBOARD_FILE, signIn = 'file' }: { readonly file?: URL; readonly signIn?: SignInKind } = {},
+): Promise<DashboardResponse> {
+  let found: DashboardAsset
   try {
-    found = await currentPage(file, signIn)
+    found = await currentDashboard(file, signIn)
   } catch {
     const text = 'The dashboard is not built. Run `npm run build`. The API at /v1 works without it.\n'
     const headers = { 'content-type': 'text/plain; charset=utf-8', 'cache-control': 'no-store' }
     return { status: 503, headers, body: new TextEncoder().encode(text) }
   }
-  const { plain, packed } = found
+  const { plain, gzipped } = found
   const headers = headersOf(found, members)
   if (request.get('if-none-match') === headers.etag) return { status: 304, headers, body: null }
   if (!/\bgzip\b/.test(request.get('accept-encoding') ?? '')) return { status: 200, headers, body: plain }
-  return { status: 200, headers: { ...headers, 'content-encoding': 'gzip' }, body: packed }
+  return { status: 200, headers: { ...headers, 'content-encoding': 'gzip' }, body: gzipped }
 }
 
-async function readPage(file: URL, signIn: SignInKind): Promise<Page> {
+async function readDashboard(file: URL, signIn: SignInKind): Promise<DashboardAsset> {
   const built = await readFile(file, 'utf8')
   const html = signIn === 'file' ? built : built.replace('<html', `<html data-sign-in="${signIn}"`)
   const bytes = Buffer.from(html)
-  const packed = await new Promise<Buffer>((resolve, reject) =>
+  const gzipped = await new Promise<Buffer>((resolve, reject) =>
     gzip(bytes, (error, result) => (error === null ? resolve(result) : reject(error))),
   )
   return {
     plain: new Uint8Array(bytes),
-    packed: new Uint8Array(packed),
+    gzipped: new Uint8Array(gzipped),
     hash: hashOf(html),
     policy: policyOf(html),
   }
 }
 
 function headersOf(
-  { hash, policy }: Page,
+  { hash, policy }: DashboardAsset,
   members: readonly Pick<MemberApi, 'urls'>[],
 ): Readonly<Record<string, string>> {
   // A Content-Security-Policy cannot list IPv6 addresses.
   const urls = members.flatMap(member => member.urls).filter(url => !url.includes('['))
-  const callable = ["connect-src 'self'", ...urls.sort()].join(' ')
+  const connectSrc = ["connect-src 'self'", ...urls.sort()].join(' ')
   // Include the allowed URLs in the ETag, so that browsers do not keep an outdated policy.
-  const version = hashOf(hash + callable).slice(0, 22)
+  const version = hashOf(hash + connectSrc).slice(0, 22)
   return {
     'content-type': 'text/html; charset=utf-8',
     'cache-control': 'no-cache',
@@ -88,7 +88,7 @@ function headersOf(
     // Server-Timing is the only response header that the dashboard can read. It uses the version to detect that it is
     // outdated.
     'server-timing': `page;desc="${version}"`,
-    'content-security-policy': [...policy, callable].join('; '),
+    'content-security-policy': [...policy, connectSrc].join('; '),
     'cross-origin-opener-policy': 'same-origin',
     'cross-origin-resource-policy': 'same-origin',
     'permissions-policy': 'camera=(), geolocation=(), microphone=()',

@@ -5,7 +5,7 @@
  * range of safe integers is rejected, unless the parser has kept the raw body.
  */
 
-import { MADE_KEY } from '../api/contracts/constants.ts'
+import { AUTO_KEY_PREFIX } from '../api/contracts/constants.ts'
 import { CarillonError } from '../errors.ts'
 
 export interface ParsedRequest {
@@ -20,7 +20,7 @@ export function* parsedBody({ body, rawBody }: ParsedRequest, headers: Headers):
   if (raw !== undefined) yield typeof raw === 'string' ? Buffer.from(raw) : raw
   else if (body !== undefined) {
     // Carillon's JavaScript client serialises doubles, which parsing restores exactly.
-    if (headers.get('idempotency-key')?.startsWith(MADE_KEY) !== true) rejectUnsafeNumbers(body)
+    if (headers.get('idempotency-key')?.startsWith(AUTO_KEY_PREFIX) !== true) rejectUnsafeNumbers(body)
     yield Buffer.from(JSON.stringify(body))
   }
 }

@@ -16,15 +16,15 @@ import { CarillonError, isCarillonError } from '../errors.ts'
 import { inParallel } from '../lib/in-parallel.ts'
 import { type ObjectOf, type Properties, type Schema, Type } from '../lib/json-schema.ts'
 import type { TaskOptions } from '../model/task/options/options.ts'
-import { type Advice, checkerOf } from '../model/task/options/schema.ts'
+import { createValidator, type HintProvider } from '../model/task/options/schema.ts'
 import type { Origin } from '../model/task/policy-text.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { DrainView, RunView } from '../model/task/views.ts'
 import type { BackupCut, BackupPage, BackupRead, Inbox } from '../model/wire/backup.ts'
-import type { CallAnswers, EngineEvent, TaskFilter } from '../model/wire/calls.ts'
+import type { CallResponses, EngineEvent, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import type { EventSource } from './event-streams.ts'
-import type { Refused } from './schemas/shared.ts'
+import type { RejectedIds } from './schemas/shared.ts'
 
 /** The node methods that the HTTP API uses. */
 export interface NodeCalls extends CommonCalls {
@@ -53,7 +53,7 @@ export interface NodeCalls extends CommonCalls {
     filter: TaskFilter,
     page: { readonly after: string | undefined; readonly limit: number },
     options?: CallOptions,
-  ): Promise<CallAnswers['tasks']>
+  ): Promise<CallResponses['tasks']>
   openBackup(options?: CallOptions): Promise<BackupCut>
   readBackup(id: string, read: BackupRead, options?: CallOptions): Promise<BackupPage>
   closeBackup(id: string, options?: CallOptions): Promise<void>
@@ -88,7 +88,7 @@ export interface RouteRequest<Query = unknown, Body = unknown> {
  * A route definition. `Documented` is the type of the response schema, and `Result` is the handler's possibly more
  * specific type.
  */
-interface RouteSpec<Query extends Properties, Body, Told, Answer> {
+interface RouteSpec<Query extends Properties, Body, Documented, Result> {
   /** The minimum role for this route. `anyone` means that no token is needed. */
   readonly role: Role | 'anyone'
   /** A higher role for bodies that have the effect of a more privileged route. `applies` receives the body before validation. */
@@ -108,21 +108,21 @@ interface RouteSpec<Query extends Properties, Body, Told, Answer> {
   /** Skips schema validation, because the node method validates the body with its own messages. */
   readonly isCheckedByCall?: true
   /** Suggests a replacement for an unknown field in the body. */
-  readonly advice?: Advice
+  readonly advice?: HintProvider
   /** The schema of a successful response. All routes share one error schema. */
-  readonly answer: Schema<Told>
+  readonly answer: Schema<Documented>
   /** The status to use instead of 200 for responses that match `when`. */
-  readonly otherStatus?: { readonly status: 202 | 503; when(answer: NoInfer<Told>): boolean }
+  readonly otherStatus?: { readonly status: 202 | 503; when(answer: NoInfer<Documented>): boolean }
   /** The schema of each event on a streaming route. For such a route, `handle` returns the event filter. */
   readonly events?: Schema
-  handle(node: NodeCalls, request: RouteRequest<ObjectOf<Query>, Body>): Promise<Answer>
+  handle(node: NodeCalls, request: RouteRequest<ObjectOf<Query>, Body>): Promise<Result>
 }
 
 type HttpMethod = 'GET' | 'POST' | 'DELETE'
 
 /** A normalized route, as used by the server, the OpenAPI generator and the client's types. */
-export interface Route<At extends string = string, Query = unknown, Answer = object>
-  extends Omit<RouteSpec<Properties, unknown, object, Answer>, 'query' | 'handle'> {
+export interface Route<At extends string = string, Query = unknown, Result = object>
+  extends Omit<RouteSpec<Properties, unknown, object, Result>, 'query' | 'handle'> {
   readonly at: At
   readonly method: HttpMethod
   /**
@@ -133,7 +133,7 @@ export interface Route<At extends string = string, Query = unknown, Answer = obj
   readonly call: string
   readonly query: Schema<Query> & { readonly properties: Properties }
   /** Validates the body and handles the request. The query has already been validated. */
-  handle(node: NodeCalls, request: RouteRequest): Promise<Answer>
+  handle(node: NodeCalls, request: RouteRequest): Promise<Result>
 }
 
 /** Defines a route. `at` is its method and path. Routes that access tasks first wait until the mesh is ready. */
@@ -141,13 +141,17 @@ export function route<
   At extends `${HttpMethod} /v1/${string}`,
   Query extends Properties,
   Body,
-  Told extends object,
-  Answer extends Told,
->(at: At, call: string, spec: RouteSpec<Query, Body, Told, Answer>): Route<At, ObjectOf<Query>, Answer> {
+  Documented extends object,
+  Result extends Documented,
+>(
+  at: At,
+  call: string,
+  spec: RouteSpec<Query, Body, Documented, Result>,
+): Route<At, ObjectOf<Query>, Result> {
   const [method, path] = at.split(' ') as [HttpMethod, string]
   const isAboutTasks = /^\/v1\/(?:tasks|runs|failures|calendars|backups$)\b/.test(path)
   const check =
-    spec.body === undefined || spec.isCheckedByCall ? undefined : checkerOf(spec.body, spec.advice)
+    spec.body === undefined || spec.isCheckedByCall ? undefined : createValidator(spec.body, spec.advice)
   return {
     ...{ ...spec, at, method, path, call },
     query: Type.Closed(spec.query ?? ({} as Query)),
@@ -161,28 +165,28 @@ export function route<
 }
 
 /** Operations that take only an ID, and can therefore be applied in bulk. */
-export type EachCall = 'pause' | 'resume' | 'trigger' | 'retry' | 'cancel'
+export type BulkOperation = 'pause' | 'resume' | 'trigger' | 'retry' | 'cancel'
 
 /** Calls `act` for each ID, and returns the rejected IDs with their errors. */
-export async function refusedOf(
+export async function collectRejections(
   ids: readonly string[],
   act: (id: string) => Promise<unknown>,
   signal: AbortSignal | undefined,
-): Promise<Refused> {
-  const refused: Refused[number][] = []
+): Promise<RejectedIds> {
+  const rejected: RejectedIds[number][] = []
   await inParallel(ids, async id => {
     try {
       await act(id)
     } catch (error) {
       // After an abort, such as a node shutdown, fail the whole request so that the client retries it.
       if (!isCarillonError(error) || signal?.aborted === true) throw error
-      refused.push({ id, code: error.code, message: error.message })
+      rejected.push({ id, code: error.code, message: error.message })
     }
   })
-  return refused
+  return rejected
 }
 
-const MESH_MS = 10_000
+const READY_TIMEOUT_MS = 10_000
 
 /**
  * Waits for the mesh to become ready before a request executes. The wait is limited, because many HTTP clients have no
@@ -190,14 +194,14 @@ const MESH_MS = 10_000
  */
 async function whenReady(node: NodeCalls, signal: AbortSignal): Promise<void> {
   if (node.waitsFor === undefined) return
-  const over = AbortSignal.timeout(MESH_MS)
+  const timeout = AbortSignal.timeout(READY_TIMEOUT_MS)
   try {
-    await node.ready({ signal: AbortSignal.any([signal, over]) })
+    await node.ready({ signal: AbortSignal.any([signal, timeout]) })
   } catch (error) {
-    if (!isCarillonError(error, 'ABORTED') || !over.aborted || signal.aborted) throw error
+    if (!isCarillonError(error, 'ABORTED') || !timeout.aborted || signal.aborted) throw error
     throw new CarillonError(
       'NOT_OWNER',
-      `The request was not executed, because the mesh was not ready within ${MESH_MS / 1000} s: ${node.waitsFor ?? 'it is ready now'}. Try again.`,
+      `The request was not executed, because the mesh was not ready within ${READY_TIMEOUT_MS / 1000} s: ${node.waitsFor ?? 'it is ready now'}. Try again.`,
     )
   }
 }

@@ -15,7 +15,7 @@ import { PREVIEW_ROUTE, TASK_ROUTES } from './routes/tasks.ts'
 import { WORKER_ROUTES } from './routes/workers.ts'
 
 /** The routes appear in this order in the OpenAPI document. */
-const ALL = [
+const ALL_ROUTES = [
   ...TASK_ROUTES,
   ...RUN_ROUTES,
   ...BACKUP_ROUTES,
@@ -39,14 +39,14 @@ const ALL = [
   }),
 ]
 
-export const ROUTES: readonly Route[] = ALL
+export const ROUTES: readonly Route[] = ALL_ROUTES
 
 /** The routes by their method and path. */
-export type Api = { [Each in (typeof ALL)[number] as Each['at']]: Each }
+export type Api = { [Each in (typeof ALL_ROUTES)[number] as Each['at']]: Each }
 
-let described: OpenApiDocument | undefined
+let cachedDocument: OpenApiDocument | undefined
 
 function description(): OpenApiDocument {
-  described ??= openApiOf(ROUTES)
-  return described
+  cachedDocument ??= openApiOf(ROUTES)
+  return cachedDocument
 }

@@ -13,15 +13,15 @@ import type { HttpServer, TlsFiles } from '../api/contracts/server.ts'
 import { CarillonError, type ErrorCode, isCarillonError } from '../errors.ts'
 import { readJson } from '../lib/json.ts'
 import { textOfBytes } from '../lib/text.ts'
-import { checkerOf, invalid, shown } from '../model/task/options/schema.ts'
+import { createValidator, describeValue, invalid } from '../model/task/options/schema.ts'
 import type { Origin } from '../model/task/policy-text.ts'
 import type { EventFilter } from '../model/wire/events.ts'
-import { Access, checkRole, crossOriginOf, unauthorized } from './access.ts'
-import { ORIGIN_HEADER, PROGRAM, type SignInKind } from './contract.ts'
+import { Authenticator, checkRole, resolveCors, unauthorized } from './access.ts'
+import { ORIGIN_HEADER, PROGRAM_ORIGIN, type SignInKind } from './contract.ts'
 import { errorBody, PROBLEM_TYPE, problemBody, wantsProblem } from './error-answers.ts'
 import { EventStreams, STREAM_HEADERS } from './event-streams.ts'
-import { type Listening, listenAt } from './listener.ts'
-import { pageAnswer } from './page.ts'
+import { type ListeningServer, listenAt } from './listener.ts'
+import { dashboardResponse } from './page.ts'
 import type { NodeCalls, Route, RouteRequest } from './route.ts'
 import { ROUTES } from './routes.ts'
 import type { ErrorBody } from './schemas/shared.ts'
@@ -37,11 +37,11 @@ export interface HttpOptions extends Endpoint {
 /** A higher limit would allow larger bulk requests, but each connection could use more memory. */
 const BODY_BYTES_MAX = 8 * 1024 * 1024
 /** How often the credentials of an open event stream are rechecked. */
-const KEY_MS = 1000
+const KEY_RECHECK_MS = 1000
 /** The application's login is rechecked less often, because it may query a database. */
-const LOGIN_MS = 30_000
+const LOGIN_RECHECK_MS = 30_000
 
-const STATUS_OF: Readonly<Partial<Record<ErrorCode, number>>> = {
+const STATUS_BY_ERROR_CODE: Readonly<Partial<Record<ErrorCode, number>>> = {
   INVALID: 400,
   UNAUTHORIZED: 401,
   FORBIDDEN: 403,
@@ -76,7 +76,7 @@ interface ApiOptions {
   readonly token: string | undefined
   readonly signIn: SignInKind
   /** If false, tokens and access keys are ignored, and only the application's login grants access. */
-  readonly takesKeys: boolean
+  readonly acceptsTokens: boolean
 }
 
 /** The API's request handler, independent of any listening server. */
@@ -95,12 +95,12 @@ type AppContext = Context<AppTypes>
 
 /** Starts the server. Rejects with LISTEN_FAILED. */
 export async function startHttp(node: NodeCalls, options: HttpOptions): Promise<HttpServer> {
-  const api = apiOf(node, { token: options.token, signIn: options.signIn ?? 'file', takesKeys: true })
-  const listener = listenerOf((request, { incoming, outgoing }) =>
+  const api = createApi(node, { token: options.token, signIn: options.signIn ?? 'file', acceptsTokens: true })
+  const listener = createRequestListener((request, { incoming, outgoing }) =>
     api.fetch(request, { body: incoming, outgoing }),
   )
-  const servers = new Set<Listening>()
-  const open = async (address: Endpoint, tls?: TlsFiles): Promise<Listening> => {
+  const servers = new Set<ListeningServer>()
+  const open = async (address: Endpoint, tls?: TlsFiles): Promise<ListeningServer> => {
     const server = await listenAt(address, {
       listener: (incoming, outgoing) => void listener(incoming, outgoing),
       streams: () => api.streams.size,
@@ -133,15 +133,15 @@ export async function startHttp(node: NodeCalls, options: HttpOptions): Promise<
 }
 
 /** Adapts a Fetch API handler to a node:http request listener. */
-export function listenerOf(
+export function createRequestListener(
   answer: (request: Request, own: HttpBindings) => Response | Promise<Response>,
 ): (incoming: IncomingMessage, outgoing: ServerResponse) => Promise<void> {
   // Do not let Hono replace the application's global Request and Response.
-  const options = { overrideGlobalObjects: false, errorHandler: answerListenerError }
+  const options = { overrideGlobalObjects: false, errorHandler: listenerErrorResponse }
   return getRequestListener((request, own) => answer(request, own as HttpBindings), options)
 }
 
-export function apiOf(node: NodeCalls, options: ApiOptions): Api {
+export function createApi(node: NodeCalls, options: ApiOptions): Api {
   const closing = new AbortController()
   const streams = new EventStreams(node.feed)
   const close = (): void => {
@@ -149,19 +149,19 @@ export function apiOf(node: NodeCalls, options: ApiOptions): Api {
     // End pending long polls immediately.
     closing.abort(new CarillonError('CLOSED', 'the node is closing'))
   }
-  return { fetch: appOf(node, options, closing.signal, streams).fetch, streams, close }
+  return { fetch: createApp(node, options, closing.signal, streams).fetch, streams, close }
 }
 
-function appOf(
+function createApp(
   node: NodeCalls,
-  { token, signIn, takesKeys }: ApiOptions,
+  { token, signIn, acceptsTokens }: ApiOptions,
   closing: AbortSignal,
   streams: EventStreams,
 ): App {
   const app: App = new Hono()
-  const access = new Access(token, node.keys, node.members)
+  const access = new Authenticator(token, node.keys, node.members)
   const callerOf = async (context: AppContext): Promise<ApiCaller | undefined> =>
-    (takesKeys ? await access.callerOf(authorizationOf(context), closing) : undefined) ??
+    (acceptsTokens ? await access.authenticate(authorizationOf(context), closing) : undefined) ??
     context.env.login?.()
   const parts = { node, callerOf, closing, streams }
   app.use(async (context, next) => {
@@ -174,10 +174,10 @@ function appOf(
     const { outgoing } = context.env
     // A mounted dashboard calls only its own origin, so it needs no CORS.
     if (outgoing === undefined) return next()
-    const cross = await crossOriginOf(method, raw.headers, node.members)
-    if (cross?.isPreflight === true) return context.body(null, 204, cross.headers)
+    const cors = await resolveCors(method, raw.headers, node.members)
+    if (cors?.isPreflight === true) return context.body(null, 204, cors.headers)
     // Set the headers on the raw response, because event streams bypass Hono.
-    for (const [name, value] of Object.entries(cross?.headers ?? {})) outgoing.setHeader(name, value)
+    for (const [name, value] of Object.entries(cors?.headers ?? {})) outgoing.setHeader(name, value)
     return next()
   })
   app.use('/v1/*', async (context, next) => {
@@ -187,13 +187,13 @@ function appOf(
       const isReady = (await node.missing({ signal: closing })) === null
       return json(context, { ready: isReady }, isReady ? 200 : 503)
     }
-    if (caller === undefined && !isForAnyone(context)) {
+    if (caller === undefined && !isPublicRoute(context)) {
       context.header('www-authenticate', 'Bearer')
-      return answerError(context, unauthorized(authorizationOf(context), signIn))
+      return errorResponse(context, unauthorized(authorizationOf(context), signIn))
     }
     if (closing.aborted) {
       context.header('connection', 'close')
-      return answerError(
+      return errorResponse(
         context,
         new CarillonError(
           'CLOSED',
@@ -210,11 +210,11 @@ function appOf(
   }
   app.get('/', async ({ req, env }) => {
     const members = env.outgoing === undefined ? [] : await node.members.list()
-    const { status, headers, body } = await pageAnswer(req.raw.headers, members, { signIn })
+    const { status, headers, body } = await dashboardResponse(req.raw.headers, members, { signIn })
     return new Response(body, { status, headers })
   })
   app.notFound(context => notFound(context))
-  app.onError((error, context) => answerError(context, error))
+  app.onError((error, context) => errorResponse(context, error))
   return app
 }
 
@@ -244,10 +244,10 @@ async function handle(parts: Parts, route: Route, context: AppContext): Promise<
     checkRole(caller, elevated.role, `${route.at} ${elevated.condition}`)
   const body = await route.handle(node, request)
   if (route.events !== undefined) return openStream(parts, context, body)
-  if (caller !== undefined && isChange(route)) {
-    const { id: made } = body as { id?: unknown }
-    const about = id === '' && typeof made === 'string' ? made : id
-    node.changed({ by: caller.name, call: route.call, id: about === '' ? null : about })
+  if (caller !== undefined && isAudited(route)) {
+    const { id: createdId } = body as { id?: unknown }
+    const subjectId = id === '' && typeof createdId === 'string' ? createdId : id
+    node.changed({ by: caller.name, call: route.call, id: subjectId === '' ? null : subjectId })
   }
   return json(context, body, route.otherStatus?.when(body) === true ? route.otherStatus.status : 200)
 }
@@ -260,7 +260,9 @@ function openStream({ streams, callerOf }: Parts, context: AppContext, filter: E
     outgoing?.removeHeader('transfer-encoding')
     outgoing?.writeHead(200, { ...STREAM_HEADERS, connection: 'close' })
   })
-  endWithKey(response, context.env.login === undefined ? KEY_MS : LOGIN_MS, () => callerOf(context))
+  endWhenUnauthorized(response, context.env.login === undefined ? KEY_RECHECK_MS : LOGIN_RECHECK_MS, () =>
+    callerOf(context),
+  )
   if (!(response instanceof PassThrough)) return SENT_ALREADY.clone()
   // Nobody will read the stream if the client has disconnected or sent a HEAD request.
   if (context.req.raw.signal.aborted || context.req.raw.method === 'HEAD') response.destroy()
@@ -272,7 +274,7 @@ function openStream({ streams, callerOf }: Parts, context: AppContext, filter: E
 /**
  * Periodically reauthenticates a stream's caller, and ends the stream if the credentials have expired or been revoked.
  */
-function endWithKey(
+function endWhenUnauthorized(
   response: Writable,
   everyMs: number,
   callerNow: () => Promise<ApiCaller | undefined>,
@@ -291,7 +293,7 @@ function endWithKey(
 const SENT_ALREADY = new Response(null, { headers: { 'x-hono-already-sent': 'true' } })
 
 /** Returns whether the route emits an audit event. Routes for the `viewer` role never change anything. */
-function isChange({ method, role, isWork }: Route): boolean {
+function isAudited({ method, role, isWork }: Route): boolean {
   return method !== 'GET' && role !== 'viewer' && isWork !== true
 }
 
@@ -307,7 +309,7 @@ function requestIdOf({ req }: AppContext): string | undefined {
 /** Carillon's own clients identify themselves in a header. Any other caller is recorded as 'http'. */
 function originOf({ req }: AppContext): Origin | undefined {
   const given = req.header(ORIGIN_HEADER)
-  return given === PROGRAM ? undefined : given === 'cli' ? given : 'http'
+  return given === PROGRAM_ORIGIN ? undefined : given === 'cli' ? given : 'http'
 }
 
 function authorizationOf({ req }: AppContext): string | undefined {
@@ -318,7 +320,7 @@ function isProbe({ req }: AppContext): boolean {
   return req.path === '/v1/ready' && (req.method === 'GET' || req.method === 'HEAD')
 }
 
-function isForAnyone({ req }: AppContext): boolean {
+function isPublicRoute({ req }: AppContext): boolean {
   return ROUTES.some(
     route => route.role === 'anyone' && route.method === req.method && patternOf(route).test(req.path),
   )
@@ -330,7 +332,7 @@ function json(context: AppContext, body: object, status: number, type = 'applica
   return context.body(`${JSON.stringify(body)}\n`, status as 200)
 }
 
-const checkers = new Map(ROUTES.map(route => [route, checkerOf(route.query)]))
+const checkers = new Map(ROUTES.map(route => [route, createValidator(route.query)]))
 
 /** Validates the query parameters and converts integers from strings. */
 function queryOf(route: Route, context: AppContext): Record<string, unknown> {
@@ -349,24 +351,24 @@ function queryOf(route: Route, context: AppContext): Record<string, unknown> {
 
 async function bodyOf(route: Route, context: AppContext): Promise<unknown> {
   if (route.body === undefined) return checkNoBody(route, context)
-  return route.isBodyOptional === true && !hasBody(context) ? undefined : jsonOf(context)
+  return route.isBodyOptional === true && !hasBody(context) ? undefined : readJsonBody(context)
 }
 
-async function jsonOf(context: AppContext): Promise<unknown> {
+async function readJsonBody(context: AppContext): Promise<unknown> {
   const type = context.req.header('content-type')
   if (!/^application\/json *(?:;|$)/i.test(type ?? '')) {
     throw new HttpError(
       415,
-      `The Content-Type header is ${type === undefined ? 'missing' : shown(type)}. Expected application/json.`,
+      `The Content-Type header is ${type === undefined ? 'missing' : describeValue(type)}. Expected application/json.`,
     )
   }
-  return readJson(await textOf(context), 'the body')
+  return readJson(await readBodyText(context), 'the body')
 }
 
 /** Rejects a body on a route that takes none, because the caller expects the body to have an effect. */
 async function checkNoBody(route: Route, context: AppContext): Promise<void> {
   if (!hasBody(context)) return
-  const text = (await textOf(context)).trim()
+  const text = (await readBodyText(context)).trim()
   if (text !== '' && text !== '{}' && text !== 'null')
     throw invalid(
       'the body',
@@ -386,7 +388,7 @@ function hasBody({ req, env }: AppContext): boolean {
 }
 
 /** Reads the body and enforces the size limit, regardless of Content-Length. */
-async function textOf({ req, env }: AppContext): Promise<string> {
+async function readBodyText({ req, env }: AppContext): Promise<string> {
   const tooLong = new HttpError(
     413,
     `The request body is larger than ${BODY_BYTES_MAX} bytes. Split it into smaller requests.`,
@@ -420,13 +422,13 @@ function notFound(context: AppContext): Response {
       context.env.outgoing === undefined && !path.startsWith('/v1/')
         ? " If the dashboard is mounted under a path, pass that path: node.dashboard({ path: '/jobs' })."
         : ''
-    return answerError(
+    return errorResponse(
       context,
       new CarillonError('NOT_FOUND', `The API has no route ${method} ${path.slice(0, 200)}.${hint}`),
     )
   }
   context.header('allow', others.join(', '))
-  return answerError(
+  return errorResponse(
     context,
     new HttpError(
       405,
@@ -435,34 +437,35 @@ function notFound(context: AppContext): Response {
   )
 }
 
-function answerError(context: AppContext, error: unknown): Response {
-  const { status, body } = refusalOf(error)
+function errorResponse(context: AppContext, error: unknown): Response {
+  const { status, body } = describeError(error)
   context.header('vary', 'accept')
   return wantsProblem(context.req.header('accept'))
     ? json(context, problemBody(body, status), status, PROBLEM_TYPE)
     : json(context, body, status)
 }
 
-function refusalOf(error: unknown): { readonly status: number; readonly body: ErrorBody } {
+function describeError(error: unknown): { readonly status: number; readonly body: ErrorBody } {
   if (error instanceof HttpError) return { status: error.status, body: errorBody(error) }
-  if (isCarillonError(error)) return { status: STATUS_OF[error.code] ?? 500, body: errorBody(error) }
-  return { status: 500, body: faultBody(error instanceof Error ? error.message : String(error)) }
+  if (isCarillonError(error))
+    return { status: STATUS_BY_ERROR_CODE[error.code] ?? 500, body: errorBody(error) }
+  return { status: 500, body: internalErrorBody(error instanceof Error ? error.message : String(error)) }
 }
 
 /** Handles requests with an invalid host or path, which are rejected before routing. */
-function answerListenerError(error: unknown): Response {
+function listenerErrorResponse(error: unknown): Response {
   const why = error instanceof Error ? error.message : String(error)
   const { status, body } =
     error instanceof RequestError
       ? { status: 400, body: errorBody(new CarillonError('INVALID', `Malformed HTTP request: ${why}`)) }
-      : { status: 500, body: faultBody(why) }
+      : { status: 500, body: internalErrorBody(why) }
   return new Response(`${JSON.stringify(body)}\n`, {
     status,
     headers: { 'content-type': 'application/json' },
   })
 }
 
-function faultBody(why: string): ErrorBody {
+function internalErrorBody(why: string): ErrorBody {
   return { error: { code: 'INTERNAL', message: `Internal error: ${why}` } }
 }
 

@@ -7,12 +7,12 @@
  */
 
 import { REAL_TIME } from '../adapters/system/real-time.ts'
-import { MADE_KEY } from '../api/contracts/constants.ts'
-import { CarillonError, type ErrorCode, PASSING_THERE } from '../errors.ts'
+import { AUTO_KEY_PREFIX } from '../api/contracts/constants.ts'
+import { CarillonError, type ErrorCode, TRANSIENT_REMOTE_CODES } from '../errors.ts'
 import { backoffMs, sleep } from '../lib/try-again.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import type { Origin } from '../model/task/policy-text.ts'
-import { ORIGIN_HEADER, type PROGRAM } from './contract.ts'
+import { ORIGIN_HEADER, type PROGRAM_ORIGIN } from './contract.ts'
 import { foreignError } from './foreign-answers.ts'
 
 export interface TransportOptions {
@@ -34,34 +34,34 @@ export interface HttpRequest {
   /** The Idempotency-Key of a write. Generated if omitted. */
   readonly requestId?: string | undefined
   /** What is scheduling the task. Browsers omit this, because other nodes would have to allow the header in CORS. */
-  readonly origin?: Origin | typeof PROGRAM | undefined
+  readonly origin?: Origin | typeof PROGRAM_ORIGIN | undefined
   /** Disables retries, for a write that does not support an Idempotency-Key. */
   readonly isOnce?: boolean
   /** An HTTP status that counts as success in addition to 200 and 202. */
-  readonly alsoAnswers?: number
+  readonly acceptStatus?: number
 }
 
-interface Refusal {
+interface FailedRequest {
   readonly error: CarillonError
   /** True if a retry may succeed, on this node or another. */
-  readonly isPassing: boolean
+  readonly isTransient: boolean
 }
 
 const TOKEN_PATTERN = /^[\x21-\x7e]+$/
 const REQUEST_ID_PATTERN = /^[\x20-\x7e]{1,255}$/
 /** How long a repeated call reuses its key. This matches the nodes' deduplication window. */
-const SAME_MS = 60_000
+const KEY_REUSE_MS = 60_000
 /** The exponential backoff that applies after every node has been tried. */
-const PAUSES = { firstMs: 100, mostMs: 2000 }
+const RETRY_BACKOFF = { firstMs: 100, maxMs: 2000 }
 
 export class Transport {
   readonly #options: TransportOptions
   #urls: readonly string[]
   readonly #token: string | undefined
   /** The index of the URL to try first, which is the last node that responded. */
-  #at = 0
+  #urlIndex = 0
   /** The idempotency keys of writes with an unknown outcome, by method, path and body. */
-  readonly #open = new Map<string, { readonly requestId: string; readonly madeAt: number }>()
+  readonly #unresolvedWrites = new Map<string, { readonly requestId: string; readonly madeAt: number }>()
 
   /** Throws INVALID for a malformed token or an empty list of URLs. */
   constructor(options: TransportOptions) {
@@ -85,86 +85,90 @@ export class Transport {
   /** Replaces the node URLs. The current node stays preferred if it is still listed. */
   useUrls(urls: readonly string[]): void {
     if (urls.length === 0) return
-    const latest = this.#urls[this.#at]
+    const latest = this.#urls[this.#urlIndex]
     this.#urls = urls.map(url => url.replace(/\/+$/, ''))
-    this.#at = Math.max(0, this.#urls.indexOf(latest ?? ''))
+    this.#urlIndex = Math.max(0, this.#urls.indexOf(latest ?? ''))
   }
 
   /** The URL of the node that is tried first. */
   get url(): string {
-    return this.#urls[this.#at] as string
+    return this.#urls[this.#urlIndex] as string
   }
 
   async request<T>(method: string, path: string, request: HttpRequest = {}): Promise<T> {
     const { signal, isOnce = false } = request
     const isChange = method !== 'GET' && !isOnce
-    const what = `${method} ${path} ${request.body ?? ''}`
-    const made = isChange && request.requestId === undefined ? this.#madeKey(what) : undefined
-    const requestId = isChange ? (request.requestId ?? made?.requestId) : undefined
+    const fingerprint = `${method} ${path} ${request.body ?? ''}`
+    const autoKey = isChange && request.requestId === undefined ? this.#autoKeyFor(fingerprint) : undefined
+    const requestId = isChange ? (request.requestId ?? autoKey?.requestId) : undefined
     if (requestId !== undefined && !REQUEST_ID_PATTERN.test(requestId))
       throw invalid('requestId', requestId, '1 to 255 printable ASCII characters')
     const until = Date.now() + (isOnce ? 0 : (this.#options.repeatMs ?? 0))
     for (let tries = 1; ; tries++) {
-      const at = this.#at
+      const at = this.#urlIndex
       const answer = await this.#attempt<T>(method, path, request, requestId)
       if ('body' in answer) return answer.body
       const rounds = tries / this.#urls.length
-      const pauseMs = Number.isInteger(rounds) ? backoffMs(PAUSES, rounds - 1, Math.random()) : 0
-      if (!answer.isPassing) throw answer.error
-      this.#passOver(at)
+      const pauseMs = Number.isInteger(rounds) ? backoffMs(RETRY_BACKOFF, rounds - 1, Math.random()) : 0
+      if (!answer.isTransient) throw answer.error
+      this.#failOver(at)
       if (Date.now() + pauseMs >= until) {
-        if (made !== undefined) this.#open.set(what, made)
+        if (autoKey !== undefined) this.#unresolvedWrites.set(fingerprint, autoKey)
         throw answer.error
       }
       if (pauseMs > 0) await pause(pauseMs, signal)
     }
   }
 
-  #madeKey(what: string): { readonly requestId: string; readonly madeAt: number } {
+  #autoKeyFor(fingerprint: string): { readonly requestId: string; readonly madeAt: number } {
     const now = Date.now()
-    for (const [each, { madeAt }] of this.#open) if (now - madeAt > SAME_MS) this.#open.delete(each)
-    const made = this.#open.get(what) ?? { requestId: `${MADE_KEY}${crypto.randomUUID()}`, madeAt: now }
-    this.#open.delete(what)
-    return made
+    for (const [each, { madeAt }] of this.#unresolvedWrites)
+      if (now - madeAt > KEY_REUSE_MS) this.#unresolvedWrites.delete(each)
+    const autoKey = this.#unresolvedWrites.get(fingerprint) ?? {
+      requestId: `${AUTO_KEY_PREFIX}${crypto.randomUUID()}`,
+      madeAt: now,
+    }
+    this.#unresolvedWrites.delete(fingerprint)
+    return autoKey
   }
 
   /** Opens an event stream on the first node that provides one. Rejects with the same errors as `request`. */
   async stream(path: string, request: HttpRequest): Promise<ReadableStream<Uint8Array>> {
     const { signal } = request
     for (let tries = 1; ; tries++) {
-      const at = this.#at
+      const at = this.#urlIndex
       const url = this.url
-      const late = new AbortController()
-      const timer = setTimeout(() => late.abort(), this.#options.timeoutMs)
-      let refusal: Refusal
+      const timeout = new AbortController()
+      const timer = setTimeout(() => timeout.abort(), this.#options.timeoutMs)
+      let failure: FailedRequest
       try {
-        const response = await this.#fetch('GET', path, request, undefined, late.signal)
+        const response = await this.#fetch('GET', path, request, undefined, timeout.signal)
         const { body, status, headers } = response
         const isStream = headers.get('content-type')?.startsWith('text/event-stream') === true
         if (status === 200 && isStream && body !== null) return body
-        const answer = answerOf(url, status, await response.text(), undefined)
-        refusal =
+        const answer = parseResponse(url, status, await response.text(), undefined)
+        failure =
           'error' in answer
             ? answer
             : {
-                isPassing: false,
+                isTransient: false,
                 error: unreachable(`${url} did not return an event stream. Check the URL.`),
               }
       } catch (error) {
         if (signal?.aborted === true) throw aborted(signal)
-        refusal = { isPassing: true, error: unreachable(`Cannot reach ${url}: ${reasonOf(error)}`, error) }
+        failure = { isTransient: true, error: unreachable(`Cannot reach ${url}: ${reasonOf(error)}`, error) }
       } finally {
         clearTimeout(timer)
       }
-      if (!refusal.isPassing) throw refusal.error
-      this.#passOver(at)
-      if (tries >= this.#urls.length) throw refusal.error
+      if (!failure.isTransient) throw failure.error
+      this.#failOver(at)
+      if (tries >= this.#urls.length) throw failure.error
     }
   }
 
   /** Switches to the next node, unless a concurrent call has already switched. */
-  #passOver(at: number): void {
-    if (this.#at === at) this.#at = (at + 1) % this.#urls.length
+  #failOver(at: number): void {
+    if (this.#urlIndex === at) this.#urlIndex = (at + 1) % this.#urls.length
   }
 
   #fetch(
@@ -172,16 +176,16 @@ export class Transport {
     path: string,
     { query = {}, body, signal, origin }: HttpRequest,
     requestId: string | undefined,
-    over: AbortSignal,
+    timeoutSignal: AbortSignal,
   ): Promise<Response> {
     const { fetch = globalThis.fetch } = this.#options
     const params = new URLSearchParams()
     for (const [name, value] of Object.entries(query))
       if (value !== undefined) params.set(name, String(value))
     const search = params.toString()
-    return fetch(`${this.#urls[this.#at]}${path}${search === '' ? '' : `?${search}`}`, {
+    return fetch(`${this.#urls[this.#urlIndex]}${path}${search === '' ? '' : `?${search}`}`, {
       method,
-      signal: signal === undefined ? over : AbortSignal.any([signal, over]),
+      signal: signal === undefined ? timeoutSignal : AbortSignal.any([signal, timeoutSignal]),
       // Following a redirect could send the token to another server.
       redirect: 'manual',
       headers: {
@@ -199,39 +203,39 @@ export class Transport {
     path: string,
     request: HttpRequest,
     requestId: string | undefined,
-  ): Promise<{ readonly body: T } | Refusal> {
-    const { waitMs = 0, signal, alsoAnswers } = request
-    const url = this.#urls[this.#at] as string
+  ): Promise<{ readonly body: T } | FailedRequest> {
+    const { waitMs = 0, signal, acceptStatus } = request
+    const url = this.#urls[this.#urlIndex] as string
     const { timeoutMs } = this.#options
-    const over = AbortSignal.timeout(timeoutMs + waitMs)
+    const timeoutSignal = AbortSignal.timeout(timeoutMs + waitMs)
     let status: number
     let text: string
     try {
-      const response = await this.#fetch(method, path, request, requestId, over)
+      const response = await this.#fetch(method, path, request, requestId, timeoutSignal)
       status = response.status
       text = await response.text()
     } catch (error) {
       if (signal?.aborted === true) throw aborted(signal)
-      const why = over.aborted ? `no response within ${timeoutMs} ms` : reasonOf(error)
-      return { isPassing: true, error: unreachable(`Cannot reach ${url}: ${why}`, error) }
+      const why = timeoutSignal.aborted ? `no response within ${timeoutMs} ms` : reasonOf(error)
+      return { isTransient: true, error: unreachable(`Cannot reach ${url}: ${why}`, error) }
     }
     if (status === 0 || (status >= 300 && status < 400))
       return {
-        isPassing: false,
+        isTransient: false,
         error: unreachable(
           `Cannot reach ${url}: it responded with a redirect. Redirects are not followed, to protect the token. Use the final URL.`,
         ),
       }
-    return answerOf<T>(url, status, text, alsoAnswers)
+    return parseResponse<T>(url, status, text, acceptStatus)
   }
 }
 
-function answerOf<T>(
+function parseResponse<T>(
   url: string,
   status: number,
   text: string,
-  alsoAnswers: number | undefined,
-): { readonly body: T } | Refusal {
+  acceptStatus: number | undefined,
+): { readonly body: T } | FailedRequest {
   let body: { error?: { code?: unknown; message?: unknown; field?: string } } | null
   try {
     body = JSON.parse(text)
@@ -241,14 +245,14 @@ function answerOf<T>(
   const { code, message, field } = body?.error ?? {}
   if (typeof code === 'string' && typeof message === 'string') {
     const error = new CarillonError(code as ErrorCode, message, { field })
-    return { error, isPassing: PASSING_THERE.has(code) }
+    return { error, isTransient: TRANSIENT_REMOTE_CODES.has(code) }
   }
-  if (status === 200 || status === 202 || status === alsoAnswers) {
+  if (status === 200 || status === 202 || status === acceptStatus) {
     if (typeof body === 'object' && body !== null) return { body: body as T }
   }
   return {
     // A proxy returns these statuses while it is rate limiting or the node is down.
-    isPassing: status === 429 || status >= 500,
+    isTransient: status === 429 || status >= 500,
     error: foreignError(url, status),
   }
 }

@@ -15,7 +15,7 @@ export class CorruptBytes extends Error {
 }
 
 /** The result of `read`, or undefined if the bytes are corrupt. */
-export function readable<T>(read: () => T): T | undefined {
+export function tryDecode<T>(read: () => T): T | undefined {
   try {
     return read()
   } catch (error) {
@@ -31,7 +31,7 @@ const LOOP_LENGTH_MAX = 16
 /** Strings of at least this length are measured exactly, instead of reserving three bytes per character. */
 const COUNT_LENGTH_MIN = 1024
 
-const PAST_ASCII = 'holds a character that is not ASCII'
+const NOT_ASCII = 'holds a character that is not ASCII'
 
 /** Buffer's native string functions, which @types/node leaves out. They take byte positions. */
 interface NativeStrings {
@@ -54,7 +54,7 @@ export class CopyBuffers {
     this.#sharedBytes = sharedBytes
   }
 
-  of(bytes: Uint8Array): Uint8Array {
+  copy(bytes: Uint8Array): Uint8Array {
     const { length } = bytes
     if (length > this.#sharedBytes / 8) return new Uint8Array(bytes)
     if (length > this.#bytes.length - this.#position) {
@@ -176,9 +176,9 @@ export class ByteWriter {
     this.#reserve(1 + 3 * length)
     const start = this.#position + 1
     if (length <= LOOP_LENGTH_MAX) {
-      if (!this.#asciiLoop(text, start)) throw new RangeError(`"${text}" ${PAST_ASCII}`)
+      if (!this.#asciiLoop(text, start)) throw new RangeError(`"${text}" ${NOT_ASCII}`)
     } else if (native.utf8Write.call(this.#bytes, text, start) !== length) {
-      throw new RangeError(`"${text}" ${PAST_ASCII}`)
+      throw new RangeError(`"${text}" ${NOT_ASCII}`)
     }
     this.#bytes[this.#position] = length
     this.#position = start + length
@@ -364,9 +364,9 @@ export class ByteReader {
     const source = this.source
     let seen = 0
     for (let i = start; i < start + length; i++) seen |= source[i] as number
-    if (seen > 127) throw new CorruptBytes(`text ${PAST_ASCII}`)
-    if (length === GENERATED_ID_LENGTH) return textOf22(source, start)
-    if (length <= 12) return textOfShort(source, start, length)
+    if (seen > 127) throw new CorruptBytes(`text ${NOT_ASCII}`)
+    if (length === GENERATED_ID_LENGTH) return decodeGeneratedId(source, start)
+    if (length <= 12) return decodeShortAscii(source, start, length)
     return native.latin1Slice.call(source, start, start + length)
   }
 
@@ -425,7 +425,7 @@ function sameBytes(bytes: Uint8Array, source: Uint8Array, start: number, end: nu
 /**
  * Fast path for generated IDs. One fromCharCode call is twice as fast as a native slice, and the result hashes faster.
  */
-function textOf22(b: Uint8Array, i: number): string {
+function decodeGeneratedId(b: Uint8Array, i: number): string {
   // biome-ignore format: a table
   return String.fromCharCode(
     b[i] as number, b[i + 1] as number, b[i + 2] as number, b[i + 3] as number, b[i + 4] as number, b[i + 5] as number,
@@ -436,7 +436,7 @@ function textOf22(b: Uint8Array, i: number): string {
 }
 
 /** Fast path for up to 12 characters. V8 concatenates such short strings without building a rope. */
-function textOfShort(b: Uint8Array, start: number, length: number): string {
+function decodeShortAscii(b: Uint8Array, start: number, length: number): string {
   let text = ''
   let i = start
   const end = start + length

@@ -10,12 +10,12 @@ import { ByteReader, CorruptBytes, utf8Of } from './bytes.ts'
 
 const SUM_BYTES = 4
 
-export function sealJson(value: unknown): Uint8Array {
-  return sealBytes(Buffer.from(JSON.stringify(value)))
+export function toChecksummedJson(value: unknown): Uint8Array {
+  return addChecksum(Buffer.from(JSON.stringify(value)))
 }
 
 /** Prefixes the bytes with their checksum. */
-export function sealBytes(bytes: Uint8Array): Uint8Array {
+export function addChecksum(bytes: Uint8Array): Uint8Array {
   const sealed = Buffer.allocUnsafeSlow(SUM_BYTES + bytes.length)
   sealed.writeUInt32LE(crc32(bytes))
   sealed.set(bytes, SUM_BYTES)
@@ -23,7 +23,7 @@ export function sealBytes(bytes: Uint8Array): Uint8Array {
 }
 
 /** Returns the payload. Throws CorruptBytes if the checksum does not match. */
-export function openBytes(sealed: Uint8Array): Uint8Array {
+export function verifyChecksum(sealed: Uint8Array): Uint8Array {
   const sum = new ByteReader(sealed).u32le()
   const bytes = sealed.subarray(SUM_BYTES)
   if (sum !== crc32(bytes)) throw new CorruptBytes('the data does not match its checksum')
@@ -33,9 +33,9 @@ export function openBytes(sealed: Uint8Array): Uint8Array {
 /**
  * Verifies and parses the JSON, then passes it to `read`. Failures throw STORE_CORRUPT, with `what` naming the value.
  */
-export function openJson<T>(bytes: Uint8Array, what: string, read: (value: unknown) => T): T {
+export function parseChecksummedJson<T>(bytes: Uint8Array, what: string, read: (value: unknown) => T): T {
   try {
-    return read(JSON.parse(utf8Of(openBytes(bytes), 0)))
+    return read(JSON.parse(utf8Of(verifyChecksum(bytes), 0)))
   } catch (cause) {
     if (cause instanceof CarillonError) throw cause
     const why = cause instanceof Error ? cause.message : String(cause)

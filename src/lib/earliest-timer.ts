@@ -10,15 +10,15 @@ const EARLY_MS = 1
 
 export class EarliestTimer {
   readonly #clock: Pick<Clock, 'monotonic' | 'setTimer'>
-  readonly #ring: (at: number) => void
+  readonly #onFire: (at: number) => void
   #timer: Timer | undefined
   #at = Number.POSITIVE_INFINITY
   #isStopped = false
 
   /** `onFire` receives the time for which the timer was set. */
-  constructor(clock: Pick<Clock, 'monotonic' | 'setTimer'>, ring: (at: number) => void) {
+  constructor(clock: Pick<Clock, 'monotonic' | 'setTimer'>, onFire: (at: number) => void) {
     this.#clock = clock
-    this.#ring = ring
+    this.#onFire = onFire
   }
 
   /** The current deadline in monotonic ms, or Infinity if the timer is not set. */
@@ -27,7 +27,7 @@ export class EarliestTimer {
   }
 
   /** Sets the timer, unless it is set for an earlier time. */
-  by(at: number): void {
+  fireBy(at: number): void {
     if (at < this.#at) this.set(at)
   }
 
@@ -39,7 +39,7 @@ export class EarliestTimer {
     this.#timer = this.#clock.setTimer(at - this.#clock.monotonic() + EARLY_MS, () => {
       this.#at = Number.POSITIVE_INFINITY
       this.#timer = undefined
-      this.#ring(at)
+      this.#onFire(at)
     })
   }
 

@@ -43,7 +43,7 @@ export class RecentMap<K, V> extends Map<K, V> {
  * deletion.
  */
 export class ChurnMap<K, V> {
-  readonly #places = new RecentMap<K, number>()
+  readonly #slots = new RecentMap<K, number>()
   #values: Array<V | undefined> = []
   #free: number[] = []
 
@@ -54,55 +54,55 @@ export class ChurnMap<K, V> {
   }
 
   get size(): number {
-    return this.#places.size
+    return this.#slots.size
   }
 
   has(key: K): boolean {
-    return this.#places.get(key) !== undefined
+    return this.#slots.get(key) !== undefined
   }
 
   get(key: K): V | undefined {
-    const place = this.#places.get(key)
-    return place === undefined ? undefined : this.#values[place]
+    const slot = this.#slots.get(key)
+    return slot === undefined ? undefined : this.#values[slot]
   }
 
   set(key: K, value: V): void {
-    let place = this.#places.get(key)
-    if (place === undefined) {
-      place = this.#free.pop() ?? this.#values.length
-      this.#places.set(key, place)
+    let slot = this.#slots.get(key)
+    if (slot === undefined) {
+      slot = this.#free.pop() ?? this.#values.length
+      this.#slots.set(key, slot)
     }
-    this.#values[place] = value
+    this.#values[slot] = value
   }
 
   delete(key: K): boolean {
-    const place = this.#places.get(key)
-    if (place === undefined) return false
-    this.#places.delete(key)
-    this.#values[place] = undefined
-    this.#free.push(place)
-    if (this.#free.length > FREE_MAX + 8 * this.#places.size) this.#shrink()
+    const slot = this.#slots.get(key)
+    if (slot === undefined) return false
+    this.#slots.delete(key)
+    this.#values[slot] = undefined
+    this.#free.push(slot)
+    if (this.#free.length > FREE_MAX + 8 * this.#slots.size) this.#shrink()
     return true
   }
 
   clear(): void {
-    this.#places.clear()
+    this.#slots.clear()
     this.#shrink()
   }
 
   /** Iterates in insertion order. As with a Map, changes during iteration are allowed. */
   keys(): IterableIterator<K> {
-    return this.#places.keys()
+    return this.#slots.keys()
   }
 
   *values(): IterableIterator<V> {
-    for (const place of this.#places.values()) yield this.#values[place] as V
+    for (const slot of this.#slots.values()) yield this.#values[slot] as V
   }
 
   /** Compacts the value array to release memory after a burst. */
   #shrink(): void {
     const values: V[] = []
-    for (const [key, place] of this.#places) this.#places.set(key, values.push(this.#values[place] as V) - 1)
+    for (const [key, slot] of this.#slots) this.#slots.set(key, values.push(this.#values[slot] as V) - 1)
     this.#values = values
     this.#free = []
   }
@@ -160,7 +160,7 @@ export class HandleMap<V> {
   size = 0
 
   constructor() {
-    this.#resize(PLACES_MIN)
+    this.#resize(SLOTS_MIN)
   }
 
   has(handle: number): boolean {
@@ -173,7 +173,7 @@ export class HandleMap<V> {
   }
 
   set(handle: number, value: V): void {
-    if (this.size === this.#values.length && this.size < PLACES_MAX) this.#resize(2 * this.size)
+    if (this.size === this.#values.length && this.size < SLOTS_MAX) this.#resize(2 * this.size)
     const at = handle & (this.#values.length - 1)
     const before = this.#handles[at] as number
     if (before !== handle && !(this.#displaced.size > 0 && this.#displaced.delete(handle))) this.size++
@@ -211,10 +211,10 @@ export class HandleMap<V> {
     }
   }
 
-  #resize(places: number): void {
+  #resize(slots: number): void {
     const entries = this.keys().map(handle => [handle, this.get(handle) as V] as const)
-    this.#handles = new Array<number>(places).fill(NO_HANDLE)
-    this.#values = new Array<V | undefined>(places).fill(undefined)
+    this.#handles = new Array<number>(slots).fill(NO_HANDLE)
+    this.#values = new Array<V | undefined>(slots).fill(undefined)
     this.#displaced.clear()
     this.size = 0
     for (const [handle, value] of entries) this.set(handle, value)
@@ -226,5 +226,5 @@ const NO_HANDLE = -1
  * Bounds of the slot array, as powers of two. The array never shrinks, so a higher maximum displaces fewer entries but
  * retains more memory after a burst.
  */
-const PLACES_MIN = 16
-const PLACES_MAX = 16_384
+const SLOTS_MIN = 16
+const SLOTS_MAX = 16_384

@@ -3,13 +3,13 @@
  * percentile is wrong by at most 1.6 %. It always takes 32 KiB.
  */
 
-const SUB = 64
+const SUB_BUCKETS = 64
 /** From 2^-10 ms, about a microsecond, to 2^50 ms. */
 const EXPONENT_MIN = -10
 const EXPONENTS = 60
 
 export class Histogram {
-  readonly #counts = new Float64Array(EXPONENTS * SUB)
+  readonly #counts = new Float64Array(EXPONENTS * SUB_BUCKETS)
   #count = 0
   #max = 0
 
@@ -26,7 +26,7 @@ export class Histogram {
   }
 
   /** Counts the recorded values that are at least `value`, to bucket precision. */
-  countFrom(value: number): number {
+  countAtLeast(value: number): number {
     return this.#counts.subarray(bucketOf(value)).reduce((sum, count) => sum + count, 0)
   }
 
@@ -50,12 +50,15 @@ function bucketOf(value: number): number {
   bits.setFloat64(0, value)
   const high = bits.getUint32(0)
   const exponent = (high >>> 20) - 1023 - EXPONENT_MIN
-  return Math.min(EXPONENTS * SUB - 1, exponent * SUB + (((high & 0xfffff) * SUB) >>> 20))
+  return Math.min(
+    EXPONENTS * SUB_BUCKETS - 1,
+    exponent * SUB_BUCKETS + (((high & 0xfffff) * SUB_BUCKETS) >>> 20),
+  )
 }
 
 function upperOf(bucket: number): number {
-  const exponent = Math.floor(bucket / SUB)
-  return 2 ** (exponent + EXPONENT_MIN) * (1 + ((bucket % SUB) + 1) / SUB)
+  const exponent = Math.floor(bucket / SUB_BUCKETS)
+  return 2 ** (exponent + EXPONENT_MIN) * (1 + ((bucket % SUB_BUCKETS) + 1) / SUB_BUCKETS)
 }
 
 // --- A histogram with fixed bounds, for exported metrics. Most values are small, so a linear search from the lowest

@@ -35,12 +35,12 @@ const LIST_GROUP_IDS_MAX = 128
  * During a burst of long lists, groups grow until the IDs of the last BURST_MS fill this many groups, up to about
  * BURST_GROUP_IDS_MAX each.
  */
-const FLOOD_GROUPS = 64
-const FLOOD_MS = 2000
-const FLOOD_GROUP_IDS_MAX = 1024
+const BURST_GROUPS = 64
+const BURST_MS = 2000
+const BURST_GROUP_IDS_MAX = 1024
 
 /** How long a group in an owned range is used, ms, so that occasional tasks do not all fall into one range. */
-const NEAR_MS = 1000
+const LOCAL_GROUP_MS = 1000
 /** How many groups are tried to find one in an owned range. */
 const TRIES_MAX = 4096
 
@@ -56,7 +56,7 @@ const PAIRS = Array.from({ length: 36 * 36 }, (_, i) => letterOf(Math.floor(i / 
 const COUNTS = 36 ** 3
 
 /** Returns the ID prefix for a time in epoch ms. The prefix sorts before every ID generated at or after that time. */
-export function idHeadOf(ms: number): string {
+export function idTimePrefix(ms: number): string {
   return Math.floor(ms).toString(36).padStart(TIME_LENGTH, '0')
 }
 
@@ -65,15 +65,15 @@ export function idHeadOf(ms: number): string {
  * the whole format.
  */
 export function rangePartOf(id: string): number {
-  const isMade =
+  const isGenerated =
     id.length === GENERATED_ID_LENGTH &&
     id.charCodeAt(MARK_AT) === MARK_CODE &&
     id.charCodeAt(0) === FIRST_CODE
-  return isMade ? MARK_AT + 1 : 0
+  return isGenerated ? MARK_AT + 1 : 0
 }
 
 /** Returns true if the same node or client instance generated both IDs. */
-export function isOfOneCaller(a: string, b: string): boolean {
+export function haveSameCaller(a: string, b: string): boolean {
   return a.slice(CALLER_AT) === b.slice(CALLER_AT)
 }
 
@@ -86,70 +86,72 @@ export class IdGenerator {
   #count = 0
   #group = 0
   /** Capacity and current size of the current group. */
-  #groupRoom = 1
+  #groupCapacity = 1
   #groupCount = 0
   /** Group capacity for the current long list, or 0 outside a long list. */
-  #listRoom = 0
+  #listGroupCapacity = 0
   /** Exponentially decaying count of the IDs in recent long lists, and the time of its last update. */
-  #flood = 0
-  #floodAt = Number.NEGATIVE_INFINITY
+  #burstIds = 0
+  #burstUpdatedAt = Number.NEGATIVE_INFINITY
   /** The current ID suffix: mark, group and caller. */
   #tail: string
-  #isNear: ((id: string) => boolean) | undefined
-  #nearTail = ''
+  #isLocal: ((id: string) => boolean) | undefined
+  #localTail = ''
   /** Cached ID suffix for each `place` passed to `nextAt`. */
   readonly #tails = new Map<number, string>()
-  #nearCount = 0
-  #nearUntil = Number.NEGATIVE_INFINITY
+  #localCount = 0
+  #localUntil = Number.NEGATIVE_INFINITY
 
   /** `caller`: at least 6 random bytes. */
   constructor(caller: Uint8Array, now: () => number) {
     this.#now = now
     this.#caller = Array.from(caller.subarray(0, 6), byte => letterOf(byte % 36)).join('')
-    this.#tail = MARK + threeOf(0) + this.#caller
+    this.#tail = MARK + toThreeDigits(0) + this.#caller
   }
 
   /** Sets the predicate that identifies IDs in ranges that the engine owns. Pass undefined if ownership is unknown. */
-  setNear(isNear: ((id: string) => boolean) | undefined): void {
-    this.#isNear = isNear
-    this.#nearUntil = Number.NEGATIVE_INFINITY
+  setLocalPredicate(isLocal: ((id: string) => boolean) | undefined): void {
+    this.#isLocal = isLocal
+    this.#localUntil = Number.NEGATIVE_INFINITY
   }
 
   /** Sizes the next groups for a list of `length` tasks. */
   beginList(length: number): void {
     const isLong = length > LIST_GROUPS * GROUP_IDS_MAX
-    if (!isLong && this.#listRoom === 0) return
-    this.#listRoom = isLong ? this.#roomInList(length) : 0
-    this.#nextGroup(this.#listRoom || 1)
+    if (!isLong && this.#listGroupCapacity === 0) return
+    this.#listGroupCapacity = isLong ? this.#groupCapacityForList(length) : 0
+    this.#nextGroup(this.#listGroupCapacity || 1)
   }
 
-  #roomInList(length: number): number {
+  #groupCapacityForList(length: number): number {
     const now = this.#now()
-    this.#flood = length + (this.#flood * Math.exp(-Math.abs(now - this.#floodAt) / FLOOD_MS) || 0)
-    this.#floodAt = now
-    const room = Math.max(
+    this.#burstIds =
+      length + (this.#burstIds * Math.exp(-Math.abs(now - this.#burstUpdatedAt) / BURST_MS) || 0)
+    this.#burstUpdatedAt = now
+    const capacity = Math.max(
       Math.min(length / LIST_GROUPS, LIST_GROUP_IDS_MAX),
-      Math.min(this.#flood / FLOOD_GROUPS, FLOOD_GROUP_IDS_MAX),
+      Math.min(this.#burstIds / BURST_GROUPS, BURST_GROUP_IDS_MAX),
     )
     // Use equal group sizes, because a small remainder would cost as much as a full group.
-    return Math.ceil(length / Math.max(1, Math.round(length / room)))
+    return Math.ceil(length / Math.max(1, Math.round(length / capacity)))
   }
 
   next(): string {
     this.#tick()
-    if (this.#groupCount === this.#groupRoom)
-      this.#nextGroup(this.#listRoom || Math.min(this.#groupRoom + 1, GROUP_IDS_MAX))
+    if (this.#groupCount === this.#groupCapacity)
+      this.#nextGroup(this.#listGroupCapacity || Math.min(this.#groupCapacity + 1, GROUP_IDS_MAX))
     this.#groupCount++
     return idOf(this.#head, this.#count++, this.#tail)
   }
 
   /** Returns an ID in a range that the engine owns, if ownership is known. */
-  nextNear(): string {
-    if (this.#isNear === undefined) return this.next()
+  nextLocal(): string {
+    if (this.#isLocal === undefined) return this.next()
     this.#tick()
-    if (this.#nearCount === GROUP_IDS_MAX || this.#ms >= this.#nearUntil) this.#nextNear(this.#isNear)
-    this.#nearCount++
-    return idOf(this.#head, this.#count++, this.#nearTail)
+    if (this.#localCount === GROUP_IDS_MAX || this.#ms >= this.#localUntil)
+      this.#startLocalGroup(this.#isLocal)
+    this.#localCount++
+    return idOf(this.#head, this.#count++, this.#localTail)
   }
 
   /** Returns an ID that satisfies `isThere`. All IDs for the same `place` share one group, and therefore one range. */
@@ -164,12 +166,12 @@ export class IdGenerator {
     return idOf(this.#head, this.#count++, tail)
   }
 
-  #nextNear(isNear: (id: string) => boolean): void {
-    this.#nearCount = 0
-    this.#nearUntil = this.#ms + NEAR_MS
+  #startLocalGroup(isLocal: (id: string) => boolean): void {
+    this.#localCount = 0
+    this.#localUntil = this.#ms + LOCAL_GROUP_MS
     for (let tries = 0; tries < TRIES_MAX; tries++) {
-      this.#nearTail = this.#nextTail()
-      if (isNear(`${this.#head}000${this.#nearTail}`)) break
+      this.#localTail = this.#nextTail()
+      if (isLocal(`${this.#head}000${this.#localTail}`)) break
     }
   }
 
@@ -185,8 +187,8 @@ export class IdGenerator {
     if (this.#groupCount > 0) this.#nextGroup(1)
   }
 
-  #nextGroup(room: number): void {
-    this.#groupRoom = room
+  #nextGroup(capacity: number): void {
+    this.#groupCapacity = capacity
     this.#groupCount = 0
     this.#tail = this.#nextTail()
   }
@@ -194,12 +196,12 @@ export class IdGenerator {
   /** Returns the ID suffix of a new group. */
   #nextTail(): string {
     this.#group = (this.#group + 1) % COUNTS
-    return MARK + threeOf(this.#group) + this.#caller
+    return MARK + toThreeDigits(this.#group) + this.#caller
   }
 
   #setTime(ms: number): void {
     this.#ms = ms
-    this.#head = idHeadOf(ms)
+    this.#head = idTimePrefix(ms)
     this.#count = 0
   }
 }
@@ -208,7 +210,7 @@ export class IdGenerator {
  * Builds the ID as a flat string. Concatenation would create a V8 rope, which the first write would have to flatten.
  */
 function idOf(head: string, count: number, tail: string): string {
-  if (head.length !== TIME_LENGTH) return head + threeOf(count) + tail
+  if (head.length !== TIME_LENGTH) return head + toThreeDigits(count) + tail
   const pair = PAIRS[Math.floor(count / 36)] as string
   // biome-ignore format: a table
   return String.fromCharCode(
@@ -220,7 +222,7 @@ function idOf(head: string, count: number, tail: string): string {
   )
 }
 
-function threeOf(n: number): string {
+function toThreeDigits(n: number): string {
   return (PAIRS[Math.floor(n / 36)] as string) + letterOf(n % 36)
 }
 

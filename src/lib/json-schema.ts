@@ -52,46 +52,49 @@ interface Keywords {
 }
 
 /** A string is shorthand for `{ description }`. */
-type About = Keywords | string | undefined
+type SchemaOptions = Keywords | string | undefined
 
 export const Type = {
-  Unknown: (): Schema<unknown> => made({}),
-  Null: (): Schema<null> => made({ type: 'null' }),
-  Boolean: (about?: About): Schema<boolean> => made({ type: 'boolean' }, about),
-  Number: (about?: About): Schema<number> => made({ type: 'number' }, about),
-  Integer: (about?: About): Schema<number> => made({ type: 'integer' }, about),
-  String: (about?: About): Schema<string> => made({ type: 'string' }, about),
+  Unknown: (): Schema<unknown> => buildSchema({}),
+  Null: (): Schema<null> => buildSchema({ type: 'null' }),
+  Boolean: (about?: SchemaOptions): Schema<boolean> => buildSchema({ type: 'boolean' }, about),
+  Number: (about?: SchemaOptions): Schema<number> => buildSchema({ type: 'number' }, about),
+  Integer: (about?: SchemaOptions): Schema<number> => buildSchema({ type: 'integer' }, about),
+  String: (about?: SchemaOptions): Schema<string> => buildSchema({ type: 'string' }, about),
   /** One of the given strings. */
-  Enum: <const V extends string>(values: readonly V[], about?: About): Schema<V> =>
-    made({ type: 'string', enum: [...values] }, about),
+  Enum: <const V extends string>(values: readonly V[], about?: SchemaOptions): Schema<V> =>
+    buildSchema({ type: 'string', enum: [...values] }, about),
   /** Any object. */
-  Any: <T extends object>(about?: About): Schema<T> => made({ type: 'object' }, about),
+  Any: <T extends object>(about?: SchemaOptions): Schema<T> => buildSchema({ type: 'object' }, about),
   /** An object that cannot be passed as JSON. Published JSON schemas omit it. */
-  Instance: <T extends object>(): Schema<T> => made({ type: 'object', [NO_JSON]: true }),
-  Array: <T>(items: Schema<T>, about?: About): Schema<readonly T[]> => made({ type: 'array', items }, about),
-  Union: <S extends readonly Schema[]>(anyOf: readonly [...S], about?: About): Schema<Static<S[number]>> =>
-    made({ anyOf }, about),
+  Instance: <T extends object>(): Schema<T> => buildSchema({ type: 'object', [NO_JSON]: true }),
+  Array: <T>(items: Schema<T>, about?: SchemaOptions): Schema<readonly T[]> =>
+    buildSchema({ type: 'array', items }, about),
+  Union: <S extends readonly Schema[]>(
+    anyOf: readonly [...S],
+    about?: SchemaOptions,
+  ): Schema<Static<S[number]>> => buildSchema({ anyOf }, about),
   Optional: <T>(schema: Schema<T>): OptionalSchema<T> => ({ ...schema, [OPTIONAL]: true }),
-  Object: <P extends Properties>(properties: P, about?: About): ObjectSchema<P> => {
+  Object: <P extends Properties>(properties: P, about?: SchemaOptions): ObjectSchema<P> => {
     const required = Object.keys(properties).filter(key => !(OPTIONAL in (properties[key] as object)))
-    return made({ type: 'object', required, properties }, about)
+    return buildSchema({ type: 'object', required, properties }, about)
   },
   /** An object that allows no additional properties. Used for input. */
   Closed: <P extends Properties>(properties: P, description?: string): ObjectSchema<P> =>
     Type.Object(properties, { additionalProperties: false, ...(description && { description }) }),
 }
 
-function made<S extends Schema>(schema: object, about?: About): S {
+function buildSchema<S extends Schema>(schema: object, about?: SchemaOptions): S {
   return Object.assign(schema, typeof about === 'string' ? { description: about } : about) as S
 }
 
 /** Returns true if values of this schema can be passed as JSON. */
-export function isOfJson(schema: unknown): boolean {
+export function isJsonCompatible(schema: unknown): boolean {
   return typeof schema !== 'object' || schema === null || !(NO_JSON in schema)
 }
 
 /** A part of a value that its schema does not allow. */
-interface Complaint {
+interface Violation {
   /** A JSON pointer to the part. */
   readonly path: string
   /** The object's unexpected property names, up to UNKNOWN_MAX. */
@@ -101,7 +104,7 @@ interface Complaint {
 interface Checker {
   check(value: unknown): boolean
   /** Empty for a valid value. */
-  complaints(value: unknown): readonly Complaint[]
+  complaints(value: unknown): readonly Violation[]
 }
 
 /** Limits the cost of reporting an object with a huge number of unknown properties. */
@@ -111,7 +114,7 @@ const UNKNOWN_MAX = 100
  * Returns true if the value is valid. If `found` is given, collects all violations in it instead of stopping at the
  * first.
  */
-type Rule = (value: unknown, found?: Complaint[], path?: string) => boolean
+type Rule = (value: unknown, found?: Violation[], path?: string) => boolean
 
 export function compile(schema: Schema): Checker {
   let compiled: Rule | undefined
@@ -123,7 +126,7 @@ export function compile(schema: Schema): Checker {
   return {
     check: value => rule(value),
     complaints: value => {
-      const found: Complaint[] = []
+      const found: Violation[] = []
       rule(value, found)
       return found
     },
@@ -207,7 +210,7 @@ function propertiesRule({ required = [], additionalProperties }: Rules, properti
   const rules = new Map(Object.entries(properties).map(([name, schema]) => [name, ruleOf(schema)]))
   const isOpen = additionalProperties !== false
   /** Fast path that checks only the properties that are present, which are usually few. */
-  const fitsAtOnce = (value: Record<string, unknown>): boolean => {
+  const passesFastCheck = (value: Record<string, unknown>): boolean => {
     for (const name in value) {
       const rule = rules.get(name)
       const part = value[name]
@@ -216,8 +219,8 @@ function propertiesRule({ required = [], additionalProperties }: Rules, properti
     return required.every(name => value[name] !== undefined)
   }
   return (value, found, path = '') => {
-    if (!isObject(value) || (isPlain(value) && fitsAtOnce(value))) return true
-    const faults: Complaint[] = []
+    if (!isObject(value) || (isPlain(value) && passesFastCheck(value))) return true
+    const faults: Violation[] = []
     const unknown = isOpen ? [] : Object.keys(value).filter(name => !rules.has(name))
     if (unknown.length > 0) faults.push({ path, unknown: unknown.slice(0, UNKNOWN_MAX) })
     for (const [name, rule] of rules) {

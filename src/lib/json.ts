@@ -20,29 +20,29 @@ export function readJson(text: string, what: string): unknown {
       cause,
     })
   }
-  if (hasChanged(text)) refuseChanged(text, what)
+  if (mayLosePrecision(text)) rejectImpreciseNumber(text, what)
   return value
 }
 
 /** Matches a numeric value that is long or has an exponent. It may also match inside a string. */
 const LONG_NUMBER = /(?<![^\s:,[])-?(?=[\d.]{16}|[\d.]+[eE])\d[\d.]*(?:[eE][+-]?\d+)?(?![^\s,\]}])/g
 
-function hasChanged(text: string): boolean {
-  for (const [written] of text.matchAll(LONG_NUMBER)) if (!isHeld(written)) return true
+function mayLosePrecision(text: string): boolean {
+  for (const [written] of text.matchAll(LONG_NUMBER)) if (!isExactNumber(written)) return true
   return false
 }
 
 type Reviver = (this: unknown, key: string, value: unknown, context: { readonly source?: string }) => unknown
 
 /** Parses again with a reviver to locate the imprecise number. This is several times slower than a plain parse. */
-function refuseChanged(text: string, what: string): void {
+function rejectImpreciseNumber(text: string, what: string): void {
   let found: { holder: unknown; key: string; written: string } | undefined
-  const look: Reviver = function (key, value, { source }) {
-    if (found === undefined && typeof value === 'number' && source !== undefined && !isHeld(source))
+  const reviver: Reviver = function (key, value, { source }) {
+    if (found === undefined && typeof value === 'number' && source !== undefined && !isExactNumber(source))
       found = { holder: this, key, written: source }
     return value
   }
-  const root = { '': JSON.parse(text, look as (key: string, value: unknown) => unknown) as unknown }
+  const root = { '': JSON.parse(text, reviver as (key: string, value: unknown) => unknown) as unknown }
   if (found === undefined) return
   const { holder, key, written } = found
   const path = pathTo(root[''], holder, key)
@@ -56,7 +56,7 @@ function refuseChanged(text: string, what: string): void {
 }
 
 /** Whether JSON.parse keeps the written number exactly. */
-export function isHeld(written: string): boolean {
+export function isExactNumber(written: string): boolean {
   const value = Number(written)
   if (!Number.isFinite(value)) return false
   const wanted = decimalOf(written)
@@ -101,12 +101,12 @@ function pathTo(root: unknown, holder: unknown, key: string): string {
 
 // --- JSON merge patch (RFC 7396). The patch overwrites the fields that it contains, and null removes a field.
 
-export function mergePatched(target: unknown, patch: unknown): unknown {
+export function applyMergePatch(target: unknown, patch: unknown): unknown {
   if (!isObject(patch)) return patch
   const fields = new Map(Object.entries(isObject(target) ? target : {}))
   for (const [name, value] of Object.entries(patch)) {
     if (value === null) fields.delete(name)
-    else fields.set(name, mergePatched(fields.get(name), value))
+    else fields.set(name, applyMergePatch(fields.get(name), value))
   }
   return Object.fromEntries(fields)
 }

@@ -45,7 +45,7 @@ export const varuint: Layout<number> = { write: (out, n) => out.varuint(n), read
 export const ascii: Layout<string> = { write: (out, text) => out.ascii(text), read: reader => reader.ascii() }
 export const bool: Layout<boolean> = oneOf([false, true])
 /** A boolean that reads any byte other than 1 as false. */
-export const isOne: Layout<boolean> = mapped(u8, byte => byte === 1, Number)
+export const lenientBool: Layout<boolean> = mapped(u8, byte => byte === 1, Number)
 /** All bytes up to the end, as a view. */
 export const rest: Layout<Uint8Array> = {
   write: (out, all) => out.bytes(all),
@@ -131,13 +131,13 @@ export function list<T>(item: Layout<T>, max: number, count = varuint): Layout<r
   }
 }
 
-export function optional<T>(layout: Layout<T>, isThere = bool): Layout<T | undefined> {
+export function optional<T>(layout: Layout<T>, isPresent = bool): Layout<T | undefined> {
   return {
     write(out, value) {
-      isThere.write(out, value !== undefined)
+      isPresent.write(out, value !== undefined)
       if (value !== undefined) layout.write(out, value)
     },
-    read: reader => (isThere.read(reader) ? layout.read(reader) : undefined),
+    read: reader => (isPresent.read(reader) ? layout.read(reader) : undefined),
   }
 }
 

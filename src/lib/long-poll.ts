@@ -7,33 +7,33 @@ const WAIT_MS_MAX = 5000
 
 export class LongPolls<News = void> {
   readonly #clock: Pick<Clock, 'setTimer'>
-  readonly #open = new Set<(news: News) => void>()
+  readonly #listeners = new Set<(update: News) => void>()
 
   constructor(clock: Pick<Clock, 'setTimer'>) {
     this.#clock = clock
   }
 
   get size(): number {
-    return this.#open.size
+    return this.#listeners.size
   }
 
   /** Resolves with the result of `respond` at the first update that satisfies `isAwaited`, or after `waitMs`. */
-  wait<A>(waitMs: number, isAwaited: (news: News) => boolean, answer: () => A): Promise<A> {
+  wait<A>(waitMs: number, isAwaited: (update: News) => boolean, respond: () => A): Promise<A> {
     return new Promise(resolve => {
       const end = (): void => {
         timer.cancel()
-        this.#open.delete(told)
-        resolve(answer())
+        this.#listeners.delete(listener)
+        resolve(respond())
       }
-      const told = (news: News): void => {
-        if (isAwaited(news)) end()
+      const listener = (update: News): void => {
+        if (isAwaited(update)) end()
       }
       const timer = this.#clock.setTimer(Math.min(Math.max(0, waitMs), WAIT_MS_MAX), end)
-      this.#open.add(told)
+      this.#listeners.add(listener)
     })
   }
 
-  tell(news: News): void {
-    for (const told of [...this.#open]) told(news)
+  notify(update: News): void {
+    for (const listener of [...this.#listeners]) listener(update)
   }
 }

@@ -27,27 +27,27 @@ interface MachineClocks {
 /** Smaller wall clock jumps are ignored, because failover takes several seconds. */
 const JUMP_MS = 1000
 /** The possible error of an uptime in whole seconds. */
-const GRAIN_MS = 1000
+const UPTIME_RESOLUTION_MS = 1000
 /**
  * Subtracted from each suspension to allow for rounding. Overestimating would put this clock ahead of the wall clock
  * and start tasks early.
  */
-const WALL_GRAIN_MS = 1
+const WALL_RESOLUTION_MS = 1
 
 export class MonotonicClock {
   readonly #clocks: MachineClocks
   /** The wall clock minus the running one, at the last reading. */
   #offset: number
   /** The uptime minus the running clock at construction. */
-  readonly #lead: number | undefined
-  #sleptMs = 0
+  readonly #uptimeOffset: number | undefined
+  #suspendedMs = 0
 
   constructor(clocks: MachineClocks) {
     this.#clocks = clocks
     const running = clocks.running()
     this.#offset = clocks.wall() - running
     const uptime = clocks.uptime()
-    this.#lead = uptime === undefined ? undefined : uptime - running
+    this.#uptimeOffset = uptime === undefined ? undefined : uptime - running
   }
 
   /** Returns the time in ms. The value never decreases. */
@@ -56,20 +56,21 @@ export class MonotonicClock {
     const offset = this.#clocks.wall() - running
     const jumpMs = offset - this.#offset
     this.#offset = offset
-    if (jumpMs >= JUMP_MS) this.#sleptMs += Math.max(0, this.sleptIn(jumpMs, running) - WALL_GRAIN_MS)
-    return running + this.#sleptMs
+    if (jumpMs >= JUMP_MS)
+      this.#suspendedMs += Math.max(0, this.suspendedMsIn(jumpMs, running) - WALL_RESOLUTION_MS)
+    return running + this.#suspendedMs
   }
 
   /** A cheaper `now()` that skips suspension detection. Valid in the same event-loop turn as a `now()` call. */
-  again(): number {
-    return this.#clocks.running() + this.#sleptMs
+  nowUnchecked(): number {
+    return this.#clocks.running() + this.#suspendedMs
   }
 
   /** Returns the part of a wall clock jump that was caused by a suspension. */
-  sleptIn(jumpMs: number, running: number): number {
+  suspendedMsIn(jumpMs: number, running: number): number {
     const uptime = this.#clocks.uptime()
-    if (uptime === undefined || this.#lead === undefined) return jumpMs
-    const grownMs = uptime - running - this.#lead - this.#sleptMs
-    return grownMs > GRAIN_MS ? Math.min(grownMs, jumpMs) : 0
+    if (uptime === undefined || this.#uptimeOffset === undefined) return jumpMs
+    const grownMs = uptime - running - this.#uptimeOffset - this.#suspendedMs
+    return grownMs > UPTIME_RESOLUTION_MS ? Math.min(grownMs, jumpMs) : 0
   }
 }

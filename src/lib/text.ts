@@ -12,15 +12,15 @@ const decoder = new TextDecoder('utf-8', { fatal: true })
  * in 'the body'.
  */
 export function textOfBytes(bytes: Uint8Array, what: string): string {
-  if (utf16In(bytes) !== undefined) throw refused(what, 'it looks like UTF-16')
+  if (detectUtf16(bytes) !== undefined) throw encodingError(what, 'it looks like UTF-16')
   try {
     return decoder.decode(bytes)
   } catch {
-    throw refused(what, placeOfWrong(bytes))
+    throw encodingError(what, describeInvalidByte(bytes))
   }
 }
 
-function refused(what: string, why: string): CarillonError {
+function encodingError(what: string, why: string): CarillonError {
   return new CarillonError('INVALID', `${what} is not UTF-8 (${why}). Save or send it as UTF-8.`, {
     field: what,
   })
@@ -56,46 +56,50 @@ function lineOf(bytes: Uint8Array): string {
   try {
     return decoder.decode(bytes)
   } catch {
-    return Array.from(bytes, byte => String.fromCharCode(byte < 0x80 ? byte : WRONG + byte)).join('')
+    return Array.from(bytes, byte => String.fromCharCode(byte < 0x80 ? byte : INVALID_BYTE_BASE + byte)).join(
+      '',
+    )
   }
 }
 
 /** Invalid bytes are mapped to lone surrogates, which never occur in valid text. */
-const WRONG = 0xdc00
+const INVALID_BYTE_BASE = 0xdc00
 
 /** Returns the first undecodable byte of a line in hexadecimal, or undefined if the line was valid UTF-8. */
-export function wrongByte(line: string): string | undefined {
+export function firstInvalidByte(line: string): string | undefined {
   const found = /(?<![\ud800-\udbff])[\udc80-\udcff]/.exec(line)?.[0]
-  return found === undefined ? undefined : (found.charCodeAt(0) - WRONG).toString(16).toUpperCase()
+  return found === undefined
+    ? undefined
+    : (found.charCodeAt(0) - INVALID_BYTE_BASE).toString(16).toUpperCase()
 }
 
 function utf16Text(bytes: Uint8Array, what: string): string | undefined {
-  const encoding = utf16In(bytes)
+  const encoding = detectUtf16(bytes)
   if (encoding === undefined) return undefined
   try {
     return new TextDecoder(encoding, { fatal: true }).decode(bytes)
   } catch {
-    throw refused(what, 'it looks like damaged UTF-16')
+    throw encodingError(what, 'it looks like damaged UTF-16')
   }
 }
 
 /** Detects UTF-16 from the byte order mark, or from a zero byte in the first character. */
-function utf16In([first, second]: Uint8Array): 'utf-16le' | 'utf-16be' | undefined {
+function detectUtf16([first, second]: Uint8Array): 'utf-16le' | 'utf-16be' | undefined {
   if (first === undefined || second === undefined) return undefined
   if ((first === 0xff && second === 0xfe) || second === 0) return 'utf-16le'
   return (first === 0xfe && second === 0xff) || first === 0 ? 'utf-16be' : undefined
 }
 
-function placeOfWrong(bytes: Uint8Array): string {
+function describeInvalidByte(bytes: Uint8Array): string {
   // Binary search for the shortest invalid prefix. A prefix that ends in the middle of a character counts as valid.
   let right = 0
   let wrong = bytes.length
   while (wrong - right > 1) {
     const middle = (right + wrong) >> 1
-    if (beginsWell(bytes.subarray(0, middle))) right = middle
+    if (isValidUtf8Prefix(bytes.subarray(0, middle))) right = middle
     else wrong = middle
   }
-  const at = startOfLetter(bytes, right)
+  const at = startOfCharacter(bytes, right)
   let line = 1
   for (let i = 0; i < at; i++) if (bytes[i] === 0x0a) line++
   return `byte ${(bytes[at] as number).toString(16).toUpperCase().padStart(2, '0')} in line ${line}`
@@ -105,7 +109,7 @@ function placeOfWrong(bytes: Uint8Array): string {
  * Returns the start of a multi-byte sequence that is incomplete at `end`, or else `end`. In Latin-1 input, that lead
  * byte is the invalid one.
  */
-function startOfLetter(bytes: Uint8Array, end: number): number {
+function startOfCharacter(bytes: Uint8Array, end: number): number {
   for (let at = end - 1; at >= Math.max(0, end - 3); at--) {
     const byte = bytes[at] as number
     if (byte < 0x80) return end
@@ -115,7 +119,7 @@ function startOfLetter(bytes: Uint8Array, end: number): number {
   return end
 }
 
-function beginsWell(bytes: Uint8Array): boolean {
+function isValidUtf8Prefix(bytes: Uint8Array): boolean {
   try {
     new TextDecoder('utf-8', { fatal: true }).decode(bytes, { stream: true })
     return true
@@ -132,7 +136,7 @@ const GAP = '\n[...]\n'
  * Truncates the string so that its JSON encoding, including quotes, fits in `bytesMax` UTF-8 bytes. Returns '' if
  * nothing fits.
  */
-export function bothEnds(text: string, bytesMax: number): string {
+export function truncateMiddle(text: string, bytesMax: number): string {
   let cut = text
   let bytes = jsonBytes(cut)
   // Characters differ in byte size, so repeat the proportional truncation until the string fits.

@@ -6,15 +6,15 @@ type Timers = Pick<Clock, 'monotonic' | 'setTimer'>
 
 export interface Backoff {
   readonly firstMs: number
-  readonly mostMs: number
+  readonly maxMs: number
 }
 
 /**
  * Returns the exponential backoff after `pauses` earlier delays. `jitter`, in [0, 1), reduces it by up to half so that
  * callers do not retry simultaneously.
  */
-export function backoffMs({ firstMs, mostMs }: Backoff, pauses: number, chance = 1): number {
-  return Math.min(mostMs, firstMs * 2 ** pauses) * (0.5 + chance / 2)
+export function backoffMs({ firstMs, maxMs: mostMs }: Backoff, pauses: number, jitter = 1): number {
+  return Math.min(mostMs, firstMs * 2 ** pauses) * (0.5 + jitter / 2)
 }
 
 /** Resolves after `ms`, or as soon as the signal aborts. */
@@ -31,7 +31,7 @@ export function sleep(clock: Pick<Clock, 'setTimer'>, ms: number, signal?: Abort
   })
 }
 
-interface Patience {
+interface PollOptions {
   readonly pauseMs: number
   /** Total time limit. Unlimited by default. */
   readonly forMs?: number
@@ -41,18 +41,18 @@ interface Patience {
 export async function waitUntil(
   clock: Timers,
   isDone: () => boolean | Promise<boolean>,
-  { pauseMs, forMs = Number.POSITIVE_INFINITY, signal }: Patience & { readonly signal?: AbortSignal },
+  { pauseMs, forMs = Number.POSITIVE_INFINITY, signal }: PollOptions & { readonly signal?: AbortSignal },
 ): Promise<void> {
   const until = clock.monotonic() + forMs
   while (!(await isDone()) && clock.monotonic() < until && signal?.aborted !== true)
     await sleep(clock, Math.min(pauseMs, until - clock.monotonic()), signal)
 }
 
-interface Tries extends Patience {
+interface TryAgainOptions extends PollOptions {
   /** Returns true if the error is worth retrying. By default, every error is retried. */
-  readonly mayPass?: (error: unknown) => boolean
+  readonly isTransient?: (error: unknown) => boolean
   /** Called once, with the first error that is retried. */
-  readonly waits?: (error: Error) => void
+  readonly onFirstRetry?: (error: Error) => void
 }
 
 /**
@@ -62,7 +62,7 @@ interface Tries extends Patience {
 export async function tryAgain<T>(
   clock: Timers,
   work: () => Promise<T>,
-  { pauseMs, forMs = Number.POSITIVE_INFINITY, mayPass, waits }: Tries,
+  { pauseMs, forMs = Number.POSITIVE_INFINITY, isTransient: mayPass, onFirstRetry: waits }: TryAgainOptions,
 ): Promise<T> {
   let until: number | undefined
   for (let isFirst = true; ; isFirst = false) {

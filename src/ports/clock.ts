@@ -29,4 +29,4 @@ export interface Clock {
  * Smaller clock skew is ignored. On a busy machine or a slow link, the message that compares the clocks can take this
  * long.
  */
-export const CLOCKS_APART_MS = 500
+export const CLOCK_SKEW_TOLERANCE_MS = 500

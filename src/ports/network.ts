@@ -18,7 +18,7 @@
  * - Events never fire during a call to this interface, or after `stop` has resolved.
  */
 
-export type Plane = 'liveness' | 'replication' | 'bulk' | 'calls'
+export type NetworkChannel = 'liveness' | 'replication' | 'bulk' | 'calls'
 
 /**
  * `reset` means that the peer's process exited or closed the connection. `timeout` means that the peer stopped
@@ -37,8 +37,8 @@ export interface NetworkEvents {
   connected(peer: string, address: string | undefined): void
   disconnected(peer: string, why: DisconnectReason): void
   dialFailed(address: string, why: DialFailure): void
-  frame(peer: string, plane: Plane, frame: Uint8Array): void
-  drained(peer: string, plane: Plane): void
+  frame(peer: string, channel: NetworkChannel, frame: Uint8Array): void
+  drained(peer: string, channel: NetworkChannel): void
 }
 
 export interface Network {
@@ -46,7 +46,7 @@ export interface Network {
   readonly self: string
   /** The addresses at which others can dial this node; empty if it does not listen. Known once start() has resolved. */
   readonly addresses: readonly string[]
-  readonly frameBytesMax: Readonly<Record<Plane, number>>
+  readonly frameBytesMax: Readonly<Record<NetworkChannel, number>>
   /** Publish/subscribe over the same connections. */
   readonly topics?: Topics | undefined
   start(events: NetworkEvents): Promise<void>
@@ -58,10 +58,10 @@ export interface Network {
    * Returns true from `connect` until the address is first reached or refuses the connection. A timeout is
    * inconclusive, because the peer may be slow.
    */
-  isSought(address: string): boolean
+  isFirstContactPending(address: string): boolean
   /** Ends the connection with a peer, if there is one. */
   disconnect(peer: string): void
-  send(peer: string, plane: Plane, frame: Uint8Array): boolean
+  send(peer: string, channel: NetworkChannel, frame: Uint8Array): boolean
   stop(): Promise<void>
 }
 
@@ -78,7 +78,7 @@ export interface Network {
 
 export interface TopicEvents {
   /** Called when the topic gains its first remote subscriber or loses its last. */
-  heard(topic: string, isHeard: boolean): void
+  subscribersChanged(topic: string, hasSubscribers: boolean): void
   message(topic: string, bytes: Uint8Array): void
 }
 
@@ -89,7 +89,7 @@ export interface Topics {
   subscribe(topic: string): void
   unsubscribe(topic: string): void
   /** Returns true if another node is known to subscribe to the topic. */
-  isHeard(topic: string): boolean
+  hasSubscribers(topic: string): boolean
   /** At most `TOPIC_BYTES_MAX` bytes. */
   publish(topic: string, bytes: Uint8Array): void
 }

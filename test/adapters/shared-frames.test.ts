@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../sim/seeded-random.ts'
 import {
+  allocateFrameRing,
   type FrameMessage,
   SharedFrameReader,
   SharedFrameWriter,
-  sharedFrames,
 } from '../../src/adapters/workers/shared-frames.ts'
 import { ByteReader } from '../../src/lib/bytes.ts'
 import { MESSAGE } from '../../src/model/wire/frame.ts'
@@ -16,7 +16,7 @@ function pair(): {
   messages: FrameMessage[]
   frames: Uint8Array[]
 } {
-  const memory = sharedFrames()
+  const memory = allocateFrameRing()
   const messages: FrameMessage[] = []
   const frames: Uint8Array[] = []
   const writer = new SharedFrameWriter(memory, message => void messages.push(message))

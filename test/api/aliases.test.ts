@@ -4,7 +4,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { createNode, type DashboardHandler, type Node, type Run } from '../../src/index.ts'
 import { carillon } from '../../src/integrations/frameworks/fastify.ts'
 import { createTestMesh } from '../../testing/index.ts'
-import { ClientBed } from '../support/client-bed.ts'
+import { ClientFixture } from '../support/client-bed.ts'
 
 const statusRequest = (path: string) => new Request(`http://app.test${path}/v1/status`)
 
@@ -63,7 +63,7 @@ test.each(['dashboard', 'page'])('the Fastify plugin adds routes for the option 
 test.each([true, false])(
   'a client reports ready: %s for a node that sends only takesWork',
   async takesWork => {
-    const bed = new ClientBed()
+    const bed = new ClientFixture()
     await bed.add()
     await bed.open()
     bed.onCall = ({ engine }, call) => engine.answer(call, true, { status: { takesWork } })

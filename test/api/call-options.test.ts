@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { checkSignal, graceOf, optionsOf } from '../../src/api/call-options.ts'
+import { checkedCallOptions, checkSignal, parseGraceMs } from '../../src/api/call-options.ts'
 import { handlerOptionsOf } from '../../src/api/handlers/define-handler.ts'
 import { isCarillonError } from '../../src/errors.ts'
 
@@ -16,9 +16,11 @@ function refusal(call: () => unknown): string {
 test('valid options are returned unchanged, and undefined becomes an empty object', () => {
   const { signal } = new AbortController()
   const options = { signal, limit: 5 }
-  expect(optionsOf(options, ['signal', 'limit'])).toBe(options)
-  expect(optionsOf(undefined, [])).toEqual({})
-  expect(optionsOf<{ signal?: AbortSignal | undefined }>({ signal: undefined }, ['signal'])).toEqual({})
+  expect(checkedCallOptions(options, ['signal', 'limit'])).toBe(options)
+  expect(checkedCallOptions(undefined, [])).toEqual({})
+  expect(checkedCallOptions<{ signal?: AbortSignal | undefined }>({ signal: undefined }, ['signal'])).toEqual(
+    {},
+  )
 })
 
 test('an AbortSignal from another realm is accepted', () => {
@@ -47,7 +49,7 @@ test.each<[unknown, RegExp]>([
     /^payload is not a known option: it is a task option, .*\. priority is not a known option: it is a task option/,
   ],
 ])('the call options %o are rejected', (options, message) => {
-  expect(refusal(() => optionsOf(options as object, ['signal' as never]))).toMatch(message)
+  expect(refusal(() => checkedCallOptions(options as object, ['signal' as never]))).toMatch(message)
 })
 
 describe('handler options', () => {
@@ -78,7 +80,7 @@ describe('close() options', () => {
   test.each([undefined, null, 'SIGTERM', new Event('abort'), { on: () => undefined }, {}])(
     'ignore the event listener argument %o',
     given => {
-      expect(graceOf(given as never)).toBeUndefined()
+      expect(parseGraceMs(given as never)).toBeUndefined()
     },
   )
 
@@ -87,7 +89,7 @@ describe('close() options', () => {
     [{ graceMs: Number.NaN }, /^graceMs is NaN/],
     [{ timeout: 5000 }, /^timeout is not a known option: write graceMs, in milliseconds/],
   ])('reject %o', (options, message) => {
-    expect(graceOf({ graceMs: 5 })).toBe(5)
-    expect(refusal(() => graceOf(options))).toMatch(message)
+    expect(parseGraceMs({ graceMs: 5 })).toBe(5)
+    expect(refusal(() => parseGraceMs(options))).toMatch(message)
   })
 })

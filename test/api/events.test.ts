@@ -10,7 +10,7 @@ test('each watch subscribes synchronously, even if other watches exist', async (
       signal.addEventListener('abort', () => reject(signal.reason))
     })
   const clock = new VirtualClock({})
-  const feed = new EventFeed({ ask, clock })
+  const feed = new EventFeed({ query: ask, clock })
   const all = feed.watch({ types: ['run'] }, undefined)
   expect(asked).toMatchObject([{ topics: 1, after: undefined }])
   const one = feed.watch({ types: ['run'], name: 'mail' }, undefined)

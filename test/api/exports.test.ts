@@ -3,7 +3,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { NonRetryableError, type Run } from '../../src/index.ts'
-import { exportedTask } from '../../src/model/task/options/export.ts'
+import { toExportedTask } from '../../src/model/task/options/export.ts'
 import type { TaskOptions } from '../../src/model/task/options/options.ts'
 import type { TaskView } from '../../src/model/task/views.ts'
 import { type TestMesh as AnyMesh, createTestMesh } from '../../testing/index.ts'
@@ -38,7 +38,7 @@ const handlers = {
 async function exported({ node }: TestMesh): Promise<object[]> {
   const lines: object[] = []
   for await (const task of node.tasks({ whole: true }))
-    lines.push(JSON.parse(JSON.stringify(exportedTask(task))))
+    lines.push(JSON.parse(JSON.stringify(toExportedTask(task))))
   return lines
 }
 

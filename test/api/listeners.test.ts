@@ -6,12 +6,12 @@ const refused = (line: string) => ({ type: 'refused', code: 'OTHER_MESH', line }
 test('events emitted during startup are delivered to listeners in order', () => {
   const listeners = new Listeners()
   const heard: string[] = []
-  listeners.hold()
+  listeners.startBuffering()
   listeners.emit(refused('first'))
   listeners.emit(refused('second'))
   listeners.add('refused', ({ line }) => heard.push(line))
   expect(heard).toEqual([])
-  listeners.tellHeld()
+  listeners.flushBuffered()
   listeners.emit(refused('third'))
   expect(heard).toEqual(['first', 'second', 'third'])
 })
@@ -19,9 +19,9 @@ test('events emitted during startup are delivered to listeners in order', () => 
 test('the startup event buffer is bounded', () => {
   const listeners = new Listeners()
   let heard = 0
-  listeners.hold()
+  listeners.startBuffering()
   for (let i = 0; i < 30_000; i++) listeners.emit(refused('again'))
   listeners.add('refused', () => heard++)
-  listeners.tellHeld()
+  listeners.flushBuffered()
   expect(heard).toBe(10_000)
 })

@@ -70,7 +70,7 @@ test('duplicates created by one process log no warning, and each handler name is
     },
   })
   for (const name of ['few', 'many', 'few', 'many'])
-    duplicateScheduleCheck.made({ id: own[0] as string, name })
+    duplicateScheduleCheck.onScheduled({ id: own[0] as string, name })
   await new Promise(setImmediate)
   expect(asked).toEqual(['few', 'many'])
   expect(lines).toEqual([

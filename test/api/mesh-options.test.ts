@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
-import { entrySettings, meshSettings } from '../../src/api/mesh-options.ts'
+import { meshSettings, parseJoinSettings } from '../../src/api/mesh-options.ts'
 
 const SECRET = 'a secret of many letters'
 
 test('mesh.secret accepts the contents of a MESH_SECRET file', () => {
-  const secretsOf = (secret: string) => entrySettings(['a.example'], { secret }).secrets
+  const secretsOf = (secret: string) => parseJoinSettings(['a.example'], { secret }).secrets
   expect(secretsOf(SECRET)).toEqual([SECRET])
   expect(secretsOf(`{"mesh":"carillon","secrets":["${SECRET}","the secret before it"]}\n`)).toEqual([
     SECRET,
@@ -14,14 +14,17 @@ test('mesh.secret accepts the contents of a MESH_SECRET file', () => {
 })
 
 test('a secret with a trailing newline also matches without the newline', () => {
-  const secretsOf = (secret: string) => entrySettings([], { secret }).secrets
+  const secretsOf = (secret: string) => parseJoinSettings([], { secret }).secrets
   expect(secretsOf(`${SECRET}\r\n`)).toEqual([`${SECRET}\r\n`, SECRET])
   expect(secretsOf('sixteen letters\n')).toEqual(['sixteen letters\n'])
 })
 
 test('whitespace around an address or token is trimmed', () => {
-  expect(entrySettings(['a.example\n', ' a.example:7400'], {}).join).toEqual(['a.example', 'a.example:7400'])
-  expect(entrySettings(['crl1.abc\r\n'], {}).token).toBe('crl1.abc')
+  expect(parseJoinSettings(['a.example\n', ' a.example:7400'], {}).join).toEqual([
+    'a.example',
+    'a.example:7400',
+  ])
+  expect(parseJoinSettings(['crl1.abc\r\n'], {}).token).toBe('crl1.abc')
   const settings = meshSettings({ listen: '0.0.0.0:7400\n', advertise: 'a.example\r\n' })
   expect(settings).toMatchObject({ listen: '0.0.0.0:7400', advertise: 'a.example', movesPort: false })
   expect(meshSettings({ join: ['local\n'] })).toMatchObject({ listen: '127.0.0.1', join: ['local'] })
@@ -29,7 +32,7 @@ test('whitespace around an address or token is trimmed', () => {
 
 test('a database URL in join is rejected without being echoed', () => {
   const url = 'postgres://app:hidden@db.internal/app'
-  const refused = () => entrySettings([url], { secret: SECRET })
+  const refused = () => parseJoinSettings([url], { secret: SECRET })
   expect(refused).toThrow(/^join\[0\] is a database URL\. .* HTTP API .* start a node with this URL/)
   expect(refused).not.toThrow(/hidden/)
 })

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { ReadyWait } from '../../src/api/readiness.ts'
+import { ReadinessGate } from '../../src/api/readiness.ts'
 import { CarillonError } from '../../src/errors.ts'
-import type { CallAnswers } from '../../src/model/wire/calls.ts'
+import type { CallResponses } from '../../src/model/wire/calls.ts'
 
-type Answer = CallAnswers['ready']
+type Answer = CallResponses['ready']
 
 const NOT_YET: Answer = { ready: false, missing: 'two nodes', isShutOut: false }
 const NOW: Answer = { ready: true, missing: null, isShutOut: false }
@@ -11,7 +11,7 @@ const NOW: Answer = { ready: true, missing: null, isShutOut: false }
 /** A fixture whose engine responds to readiness requests only when the test calls `answer`. */
 class Bed {
   readonly waitMs: number[] = []
-  readonly readyWait: ReadyWait
+  readonly readyWait: ReadinessGate
   readonly sent: number[] = []
   #answer: ((answer: Answer | CarillonError) => void) | undefined
 
@@ -22,7 +22,7 @@ class Bed {
         this.#answer = answer => (answer instanceof CarillonError ? reject(answer) : resolve(answer))
       })
     }
-    this.readyWait = new ReadyWait(ask, { isOpen: false, heldMax })
+    this.readyWait = new ReadinessGate(ask, { isOpen: false, queuedMax: heldMax })
   }
 
   async answer(answer: Answer | CarillonError): Promise<void> {
@@ -35,7 +35,7 @@ class Bed {
       this.sent.push(n)
       return n
     }
-    return this.readyWait.pass(act, count, signal)
+    return this.readyWait.runWhenReady(act, count, signal)
   }
 }
 
@@ -123,14 +123,14 @@ test('a client that loses its node before the mesh was ready waits for another',
   const bed = new Bed()
   const call = bed.call(1)
   await bed.answer(new CarillonError('NOT_CONNECTED', 'nobody listens there'))
-  expect(bed.readyWait.missing).toBe('nobody listens there')
+  expect(bed.readyWait.notReadyReason).toBe('nobody listens there')
   await bed.answer(NOW)
   expect(await call).toBe(1)
 })
 
 test('calls are not queued if the mesh became ready before the first call', async () => {
   const bed = new Bed()
-  bed.readyWait.look()
+  bed.readyWait.start()
   await bed.answer(NOT_YET)
   await bed.answer(NOW)
   expect(bed.readyWait.isOpen).toBe(true)

@@ -1,7 +1,7 @@
 /** A call that is retried after a lost response reuses the original request ID, or at least the original due time. */
 
 import { expect, test } from 'vitest'
-import { Repeats } from '../../src/api/request-ids.ts'
+import { RetryDeduplicator } from '../../src/api/request-ids.ts'
 import { CarillonError } from '../../src/errors.ts'
 import type { DefinitionInput } from '../../src/model/task/definition.ts'
 
@@ -10,7 +10,7 @@ const REFUSED = new CarillonError('INVALID', 'no')
 
 /** Simulates a caller that numbers its requests. Times are in seconds. */
 class Calls {
-  readonly repeats = new Repeats()
+  readonly repeats = new RetryDeduplicator()
   #n = 0
 
   call(at: number, more: Partial<DefinitionInput> & { delay?: number } = {}): { n: number; due: number } {
@@ -28,9 +28,9 @@ class Calls {
       payload: undefined,
       ...given,
     }
-    const outgoing = this.repeats.of(input)
+    const outgoing = this.repeats.prepare(input)
     const n = outgoing.n ?? this.#n++
-    this.repeats.sent(outgoing, n)
+    this.repeats.recordSent(outgoing, n)
     const { schedule } = outgoing.input
     return { n, due: schedule.kind === 'at' ? schedule.at / 1000 : Number.NaN }
   }
@@ -48,18 +48,18 @@ test('a retry reuses the request ID at first, later only the due time, and final
     [1600, { n: 3, due: 1600 }],
   ] as const) {
     expect(calls.call(at)).toEqual(wanted)
-    calls.repeats.answered('a', wanted.n, UNKNOWN)
+    calls.repeats.recordResponse('a', wanted.n, UNKNOWN)
   }
 })
 
 test('a call is a new request after a success, a rejection or a cancel', () => {
   const calls = new Calls()
-  const unknown = (at: number): boolean => calls.repeats.answered('a', calls.call(at).n, UNKNOWN)
+  const unknown = (at: number): boolean => calls.repeats.recordResponse('a', calls.call(at).n, UNKNOWN)
   unknown(0)
-  calls.repeats.answered('a', calls.call(1).n, undefined)
+  calls.repeats.recordResponse('a', calls.call(1).n, undefined)
   expect(calls.call(2)).toEqual({ n: 1, due: 2 })
-  calls.repeats.answered('a', 1, UNKNOWN)
-  calls.repeats.answered('a', calls.call(3).n, REFUSED)
+  calls.repeats.recordResponse('a', 1, UNKNOWN)
+  calls.repeats.recordResponse('a', calls.call(3).n, REFUSED)
   unknown(4)
   calls.repeats.forget('a')
   expect(calls.call(5)).toEqual({ n: 3, due: 5 })
@@ -68,10 +68,10 @@ test('a call is a new request after a success, a rejection or a cancel', () => {
 test('retrying an aborted call reuses its request ID', () => {
   const calls = new Calls()
   calls.call(0)
-  calls.repeats.givenUp('a')
-  calls.repeats.answered('a', 0, undefined)
+  calls.repeats.recordAborted('a')
+  calls.repeats.recordResponse('a', 0, undefined)
   expect(calls.call(2)).toEqual({ n: 0, due: 0 })
-  calls.repeats.answered('a', 0, undefined)
+  calls.repeats.recordResponse('a', 0, undefined)
   expect(calls.call(3)).toEqual({ n: 1, due: 3 })
 })
 
@@ -79,7 +79,7 @@ test('a changed definition is a new request for an ID, but a retry for a key', (
   const calls = new Calls()
   const next = (more: Parameters<Calls['call']>[1]): unknown => {
     calls.repeats.forget('a')
-    calls.repeats.answered('a', calls.call(0, { ...more, delay: 60 }).n, UNKNOWN)
+    calls.repeats.recordResponse('a', calls.call(0, { ...more, delay: 60 }).n, UNKNOWN)
     return calls.call(1, { ...more, delay: 10, payload: '1' }).due
   }
   expect(next({})).toBe(11)
@@ -88,11 +88,11 @@ test('a changed definition is a new request for an ID, but a retry for a key', (
 
 test('requests stay unacknowledged only while they can be retried', () => {
   const calls = new Calls()
-  calls.repeats.answered('a', calls.call(0).n, UNKNOWN)
-  calls.repeats.answered('b', calls.call(10, { id: 'b' }).n, UNKNOWN)
-  calls.repeats.changed('c', { caller: 'me', n: 7, madeAt: 20_000 }, UNKNOWN)
+  calls.repeats.recordResponse('a', calls.call(0).n, UNKNOWN)
+  calls.repeats.recordResponse('b', calls.call(10, { id: 'b' }).n, UNKNOWN)
+  calls.repeats.recordWriteOutcome('c', { caller: 'me', n: 7, madeAt: 20_000 }, UNKNOWN)
   // This request belongs to another caller, so its number does not count.
-  calls.repeats.changed('d', { caller: 'you', n: 0, madeAt: 20_000 }, UNKNOWN)
+  calls.repeats.recordWriteOutcome('d', { caller: 'you', n: 0, madeAt: 20_000 }, UNKNOWN)
   expect([30, 45, 55, 65].map(at => calls.repeats.acknowledgedBelow('me', at * 1000))).toEqual([
     0,
     1,
@@ -107,18 +107,18 @@ test('requests stay unacknowledged only while they can be retried', () => {
 test('a command with an unknown outcome is retried with the same request ID', () => {
   const { repeats } = new Calls()
   const stamp = { caller: 'me', n: 4, madeAt: 0 }
-  expect(repeats.change('trigger a', 0)).toBeUndefined()
-  repeats.changed('trigger a', stamp, UNKNOWN)
-  expect(repeats.change('trigger b', 5000)).toBeUndefined()
-  expect(repeats.change('trigger a', 5000)).toEqual(stamp)
-  repeats.changed('trigger a', stamp)
-  expect(repeats.change('trigger a', 6000)).toBeUndefined()
+  expect(repeats.findUnresolvedWrite('trigger a', 0)).toBeUndefined()
+  repeats.recordWriteOutcome('trigger a', stamp, UNKNOWN)
+  expect(repeats.findUnresolvedWrite('trigger b', 5000)).toBeUndefined()
+  expect(repeats.findUnresolvedWrite('trigger a', 5000)).toEqual(stamp)
+  repeats.recordWriteOutcome('trigger a', stamp)
+  expect(repeats.findUnresolvedWrite('trigger a', 6000)).toBeUndefined()
 })
 
 test('a retry that no node accepts leaves the outcome of the first call open', () => {
   const calls = new Calls()
   const first = calls.call(0)
-  calls.repeats.answered('a', first.n, UNKNOWN)
-  calls.repeats.answered('a', calls.call(5).n, new CarillonError('NOT_OWNER', 'no write quorum'))
+  calls.repeats.recordResponse('a', first.n, UNKNOWN)
+  calls.repeats.recordResponse('a', calls.call(5).n, new CarillonError('NOT_OWNER', 'no write quorum'))
   expect(calls.call(20)).toEqual(first)
 })

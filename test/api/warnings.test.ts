@@ -1,5 +1,10 @@
 import { beforeEach, describe, expect, test } from 'vitest'
-import { COPIES_MS, HANDLER_MS, READY_MS, Warnings } from '../../src/api/warnings.ts'
+import {
+  MISSING_HANDLER_DELAY_MS,
+  MISSING_REPLICAS_DELAY_MS,
+  NOT_READY_DELAY_MS,
+  Warnings,
+} from '../../src/api/warnings.ts'
 import type { StatusView } from '../../src/model/task/views.ts'
 import type { EngineEvent } from '../../src/model/wire/calls.ts'
 
@@ -63,9 +68,9 @@ describe('a missing handler', () => {
     warnings.event(waiting(1))
     warnings.event(waiting(3))
     expect(lines).toEqual([])
-    await pass(HANDLER_MS)
+    await pass(MISSING_HANDLER_DELAY_MS)
     warnings.event(waiting(4))
-    await pass(HANDLER_MS)
+    await pass(MISSING_HANDLER_DELAY_MS)
     expect(lines).toEqual([
       'No process has registered handler "mail", and 3 runs are waiting for it. Register the handler, or check the task\'s name.',
     ])
@@ -74,7 +79,7 @@ describe('a missing handler', () => {
   test('is not logged if it is registered soon afterwards', async () => {
     warnings.event(waiting(1))
     warnings.event(waiting(0))
-    await pass(HANDLER_MS)
+    await pass(MISSING_HANDLER_DELAY_MS)
     expect(lines).toEqual([])
   })
 })
@@ -91,12 +96,12 @@ describe('missing replicas', () => {
     mesh = { ranges: ranges(128), stores }
     warnings.event(member('away'))
     warnings.event(member('gone'))
-    await pass(COPIES_MS)
+    await pass(MISSING_REPLICAS_DELAY_MS)
     warnings.event(member('live'))
-    await pass(COPIES_MS)
+    await pass(MISSING_REPLICAS_DELAY_MS)
     mesh = { ranges: ranges(0), stores: [] }
     warnings.event(member('live'))
-    await pass(COPIES_MS)
+    await pass(MISSING_REPLICAS_DELAY_MS)
     expect(lines).toEqual([
       '50% of all tasks have too few replicas. Unreachable nodes: 12345678 at 10.0.0.2:7400.',
       'All tasks are fully replicated again.',
@@ -107,7 +112,7 @@ describe('missing replicas', () => {
     warnings.event(member('away'))
     for (let boot = 1; boot < 9; boot++) {
       mesh = { ranges: ranges(128), stores: [{ ...stores[1], boot }] }
-      await pass(COPIES_MS)
+      await pass(MISSING_REPLICAS_DELAY_MS)
     }
     expect(lines).toEqual([])
   })
@@ -115,18 +120,18 @@ describe('missing replicas', () => {
   test('are not logged if the node returns quickly', async () => {
     mesh = { ranges: ranges(0), stores: [] }
     warnings.event(member('away'))
-    await pass(COPIES_MS)
+    await pass(MISSING_REPLICAS_DELAY_MS)
     expect(lines).toEqual([])
   })
 })
 
 test('a mesh that is slow to become ready logs the reason', async () => {
   missing = 'of 3 expected nodes 1 is here'
-  warnings.lookForMesh()
-  await pass(READY_MS)
+  warnings.warnIfNotReady()
+  await pass(NOT_READY_DELAY_MS)
   missing = undefined
-  warnings.lookForMesh()
-  await pass(READY_MS)
+  warnings.warnIfNotReady()
+  await pass(NOT_READY_DELAY_MS)
   expect(lines).toEqual(['The mesh is not ready yet, so calls are waiting: of 3 expected nodes 1 is here'])
 })
 

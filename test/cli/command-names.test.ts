@@ -1,9 +1,9 @@
 /** Tests command aliases and the parsing of time options. */
 
 import { describe, expect, test } from 'vitest'
-import { plainLine } from '../../src/cli/command-names.ts'
+import { normalizeArgv } from '../../src/cli/command-names.ts'
 import { candidatesOf } from '../../src/cli/complete.ts'
-import { instantOf } from '../../src/cli/instants.ts'
+import { parseTimeArg } from '../../src/cli/instants.ts'
 import { carillon, FakeNode, NOW, run } from './fake-node.ts'
 
 describe('command aliases', () => {
@@ -31,7 +31,7 @@ describe('command aliases', () => {
     ['show nightly --nonsense --help', 'show --help'],
     ['schedule --command x -- --help', 'schedule --command x -- --help'],
   ])('%s: %s', (typed, plain) => {
-    expect(plainLine(typed.split(' '))).toEqual(plain.split(' '))
+    expect(normalizeArgv(typed.split(' '))).toEqual(plain.split(' '))
   })
 
   test.each([
@@ -94,7 +94,7 @@ test('ambiguous times resolve to the past or future, depending on the option', (
   // A Friday, 13:00 in Paris.
   const read = (text: string) =>
     (['past', 'future'] as const).map(side =>
-      new Date(instantOf(text, '--since', { now: NOW, zone: 'Europe/Paris', side }))
+      new Date(parseTimeArg(text, '--since', { now: NOW, zone: 'Europe/Paris', side }))
         .toISOString()
         .slice(0, 16),
     )
@@ -117,9 +117,9 @@ test('ambiguous times resolve to the past or future, depending on the option', (
     expect(read(text), text).toEqual([at, at])
   // From ten to eleven, asked at half past ten.
   const halfPast = { now: Date.UTC(2026, 10, 27, 22, 30), zone: 'UTC', side: 'past' } as const
-  const since = instantOf('22:00', '--since', halfPast)
-  expect(instantOf('23:00', '--until', { ...halfPast, since }) - since).toBe(3_600_000)
-  expect(instantOf('22:00', '--until', { ...halfPast, since: since - 7 * 86_400_000 })).toBe(since)
+  const since = parseTimeArg('22:00', '--since', halfPast)
+  expect(parseTimeArg('23:00', '--until', { ...halfPast, since }) - since).toBe(3_600_000)
+  expect(parseTimeArg('22:00', '--until', { ...halfPast, since: since - 7 * 86_400_000 })).toBe(since)
   for (const text of ['25:00', '22', 'soon', '13pm'])
     expect(() => read(text), text).toThrow(`--since is '${text}'. Expected a time like`)
   for (const text of ['2026-02-30', '2026-02-30 09:00', '20260230T090000Z'])

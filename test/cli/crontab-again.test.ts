@@ -7,7 +7,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { movedInstants } from '../../src/cli/crontab/import-plan.ts'
+import { firstShiftedOccurrence } from '../../src/cli/crontab/import-plan.ts'
 import { machineZone } from '../../src/cli/machine.ts'
 import { CarillonError } from '../../src/errors.ts'
 import type { CronSchedule } from '../../src/model/task/schedule/schedule.ts'
@@ -207,7 +207,7 @@ test('the first changed run time is found, even at a distant daylight saving tra
     tz,
     dst,
   })
-  const moved = (one: CronSchedule, other: CronSchedule) => movedInstants(one, other, 'a', NOW)
+  const moved = (one: CronSchedule, other: CronSchedule) => firstShiftedOccurrence(one, other, 'a', NOW)
   const paris = cron('*/15 2 * * *', 'Europe/Paris')
   expect(moved(paris, paris)).toBeUndefined()
   expect(moved(paris, { ...paris, dst: { gap: 'skip', overlap: 'both' } })).toEqual({

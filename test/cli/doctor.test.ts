@@ -7,7 +7,7 @@ import { findApi } from '../../src/adapters/system/api-files.ts'
 import { CommandContext } from '../../src/cli/context.ts'
 import type { Finding } from '../../src/cli/doctor/finding.ts'
 import { adviceToWrite } from '../../src/cli/doctor/machine-checks.ts'
-import { clocks, peers } from '../../src/cli/doctor/node-checks.ts'
+import { checkClockSkew, checkPeers } from '../../src/cli/doctor/node-checks.ts'
 import { Flags } from '../../src/cli/flags.ts'
 import { createNode } from '../../src/index.ts'
 import type { MeshView, StatusView } from '../../src/model/task/views.ts'
@@ -164,10 +164,10 @@ test('doctor gives advice for unreachable nodes, missing replicas and clock skew
     ranges: { owned: 256, unsure: 0, kept: 256, of: 256, belowReplicas: 256, belowQuorum: 0, copying: 0 },
     refusals: [],
   } as unknown as MeshView
-  const found = peers(mesh)
+  const found = checkPeers(mesh)
   expect(found.map(({ state }) => state)).toEqual(['warning', 'warning'])
   expect(found[0]?.advice).toContain('carillon forget bbbbbbbb')
-  expect(clocks({ mesh, now: NOW } as StatusView, NOW)).toMatchObject([
+  expect(checkClockSkew({ mesh, now: NOW } as StatusView, NOW)).toMatchObject([
     { text: expect.stringContaining('1m 30s ahead') },
   ])
 })
@@ -175,11 +175,11 @@ test('doctor gives advice for unreachable nodes, missing replicas and clock skew
 test('commands that doctor suggests target the examined node', async () => {
   const context = new CommandContext(worldOf().world, false)
   context.flags = new Flags([], { data: 'my data', json: true })
-  expect(context.aimed('see `carillon ls`, `carillon help ls` and docs')).toBe(
+  expect(context.withConnectionFlags('see `carillon ls`, `carillon help ls` and docs')).toBe(
     "see `carillon ls --data 'my data'`, `carillon help ls` and docs",
   )
   context.flags = new Flags([], { url: 'http://there', tokenFile: 'T' })
-  expect(context.aimed('`carillon up`, `carillon runs --counts`')).toBe(
+  expect(context.withConnectionFlags('`carillon up`, `carillon runs --counts`')).toBe(
     '`carillon up`, `carillon runs --counts --url http://there --token-file T`',
   )
 })

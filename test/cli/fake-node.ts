@@ -3,9 +3,9 @@
  * has a fixed clock and captures output.
  */
 
-import type { World } from '../../src/cli/context.ts'
+import type { CliEnvironment } from '../../src/cli/context.ts'
 import { runProgram } from '../../src/cli/program.ts'
-import type { Address, MeshEntry, RemoteAnswer, RemoteNode } from '../../src/cli/remote.ts'
+import type { Address, MeshJoinOptions, RemoteNode, RemoteScheduleResult } from '../../src/cli/remote.ts'
 import { type AlertView, alertOf, alertView } from '../../src/engine/alerts/options.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { errorBody } from '../../src/http/error-answers.ts'
@@ -59,16 +59,16 @@ export class FakeNode implements RemoteNode {
   }
   #ids = 0
 
-  async schedule(tasks: readonly object[]): Promise<readonly RemoteAnswer[]> {
+  async schedule(tasks: readonly object[]): Promise<readonly RemoteScheduleResult[]> {
     this.calls.push(`schedule ${tasks.length}`)
     return tasks.map(task => this.#scheduleOne(task as TaskOptions))
   }
 
-  scheduleTasks(tasks: readonly object[]): Promise<readonly RemoteAnswer[]> {
+  scheduleTasks(tasks: readonly object[]): Promise<readonly RemoteScheduleResult[]> {
     return this.schedule(tasks)
   }
 
-  #scheduleOne(options: TaskOptions): RemoteAnswer {
+  #scheduleOne(options: TaskOptions): RemoteScheduleResult {
     try {
       const defined = defineTask(options, {
         policy: this.profile,
@@ -297,7 +297,7 @@ export interface Ran {
   /** The address that the client was given. */
   readonly addresses: readonly Address[]
   /** The meshes that it joined. */
-  readonly entries: readonly MeshEntry[]
+  readonly entries: readonly MeshJoinOptions[]
 }
 
 export interface WorldOptions {
@@ -307,16 +307,16 @@ export interface WorldOptions {
   readonly tty?: boolean
   readonly stdin?: string
   readonly zone?: string
-  readonly nodes?: Partial<World['nodes']>
+  readonly nodes?: Partial<CliEnvironment['nodes']>
   readonly sleep?: (ms: number) => Promise<void>
   readonly now?: () => number
 }
 
 export function worldOf(options: WorldOptions = {}): {
-  world: World
-  ran: { out: string; err: string; addresses: Address[]; entries: MeshEntry[] }
+  world: CliEnvironment
+  ran: { out: string; err: string; addresses: Address[]; entries: MeshJoinOptions[] }
 } {
-  const ran = { out: '', err: '', addresses: [] as Address[], entries: [] as MeshEntry[] }
+  const ran = { out: '', err: '', addresses: [] as Address[], entries: [] as MeshJoinOptions[] }
   const tty = options.tty ?? options.columns !== undefined
   const output = (key: 'out' | 'err') => ({
     isTTY: tty,
@@ -326,7 +326,7 @@ export function worldOf(options: WorldOptions = {}): {
       return true
     },
   })
-  const world: World = {
+  const world: CliEnvironment = {
     stdout: output('out'),
     stderr: output('err'),
     stdin: (async function* () {

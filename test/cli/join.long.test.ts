@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { runComplete } from '../../src/cli/complete.ts'
 import { SYSTEM_NODES } from '../../src/cli/machine.ts'
 import { freePort } from '../support/free-port.ts'
-import { LoopbackNodes, type Made, SECRET } from '../support/loopback-nodes.ts'
+import { type LoopbackNode, LoopbackNodes, SECRET } from '../support/loopback-nodes.ts'
 import { carillon, FakeNode, type Ran, worldOf } from './fake-node.ts'
 
 const ENTRY = ['--join', '10.0.0.1:7400', '--join', 'b.example']
@@ -56,7 +56,7 @@ test('--mesh without --join is a usage error', async () => {
 
 describe('a real mesh', () => {
   let all: LoopbackNodes
-  let node: Made
+  let node: LoopbackNode
 
   beforeAll(async () => {
     all = await LoopbackNodes.make()

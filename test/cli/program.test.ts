@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { afterAll, describe, expect, test } from 'vitest'
 import { COMMANDS } from '../../src/cli/specs/commands.ts'
-import { lengthText, relativeText, scheduleText, utcText, wallText } from '../../src/cli/texts.ts'
+import { formatDuration, relativeText, scheduleText, utcText, wallText } from '../../src/cli/texts.ts'
 import { nearest } from '../../src/lib/nearest.ts'
-import { exactLength, parseDuration } from '../../src/model/task/schedule/duration.ts'
+import { formatExactDuration, parseDuration } from '../../src/model/task/schedule/duration.ts'
 import { carillon, FakeNode, NOW, run } from './fake-node.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'carillon-cli-'))
@@ -356,7 +356,7 @@ describe('node discovery', () => {
 describe('text helpers', () => {
   test('durations and relative times are formatted compactly', () => {
     const lengths = [0, 999, 1000, 1940, 9960, 12_600, 59_700, 61_000, 3_600_000, 93_784_000]
-    expect(lengths.map(lengthText)).toEqual([
+    expect(lengths.map(formatDuration)).toEqual([
       '0ms',
       '999ms',
       '1s',
@@ -381,10 +381,10 @@ describe('text helpers', () => {
     ).toBe('every 1h30m after each run finishes, jitter up to 500ms')
   })
 
-  test('exactLength round-trips through parseDuration', () => {
+  test('formatExactDuration round-trips through parseDuration', () => {
     fc.assert(
       fc.property(fc.integer({ min: 0, max: 1e12 }), ms => {
-        expect(parseDuration(exactLength(ms), 'x')).toBe(ms)
+        expect(parseDuration(formatExactDuration(ms), 'x')).toBe(ms)
       }),
     )
   })

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { cut, pad, tableLines, widthOf } from '../../src/cli/table.ts'
+import { pad, tableLines, truncate, widthOf } from '../../src/cli/table.ts'
 import { printable } from '../../src/lib/text.ts'
 
 const text = fc.oneof(
@@ -41,14 +41,14 @@ describe('a string', () => {
     fc.assert(
       fc.property(text, fc.integer({ min: 0, max: 70 }), (given, width) => {
         const shown = printable(given)
-        const short = cut(shown, width)
+        const short = truncate(shown, width)
         expect(widthOf(short)).toBeLessThanOrEqual(width)
         if (widthOf(shown) <= width) expect(short).toBe(shown)
         else if (width > 0) expect(short.endsWith('…') && shown.startsWith(short.slice(0, -1))).toBe(true)
         expect(widthOf(pad(short, width))).toBe(width)
       }),
     )
-    expect(cut('👨‍👩‍👧‍👦👨‍👩‍👧‍👦', 3)).toBe('👨‍👩‍👧‍👦…')
+    expect(truncate('👨‍👩‍👧‍👦👨‍👩‍👧‍👦', 3)).toBe('👨‍👩‍👧‍👦…')
   })
 })
 

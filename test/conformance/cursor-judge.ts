@@ -2,19 +2,19 @@
 
 import { expect } from 'vitest'
 
-export interface JudgedRange {
+export interface CheckedRange {
   readonly gte: string
   readonly lt: string
   readonly reverse?: boolean
 }
 
-export class CursorJudge {
-  readonly #range: JudgedRange
+export class CursorChecker {
+  readonly #range: CheckedRange
   /** Every value that each key has had since the cursor was opened. `undefined` means that the key was absent. */
   readonly #had = new Map<string, Set<string | undefined>>()
   #last: string | undefined
 
-  constructor(range: JudgedRange, model: ReadonlyMap<string, string>) {
+  constructor(range: CheckedRange, model: ReadonlyMap<string, string>) {
     this.#range = range
     for (const [key, value] of model) this.#had.set(key, new Set([value]))
   }

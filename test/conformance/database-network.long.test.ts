@@ -9,13 +9,13 @@ import { SystemRandom } from '../../src/adapters/system/system-random.ts'
 import { hasPgBouncer, type PgBouncer, startPgBouncer } from '../support/pgbouncer.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
 import { hasRedis, RedisServer } from '../support/redis-server.ts'
-import { type BedOptions, networkConformance } from './network.ts'
-import { type TopicsBed, topicsConformance } from './topics.ts'
+import { type FixtureOptions, networkConformance } from './network.ts'
+import { type TopicsFixture, topicsConformance } from './topics.ts'
 
 const SUPPORTS = { kill: true, strangers: false, frameLimits: true }
 
 function bedOn(open: (slots: number) => DatabaseStore) {
-  return async ({ count, small }: BedOptions): Promise<TopicsBed> => {
+  return async ({ count, small }: FixtureOptions): Promise<TopicsFixture> => {
     const stores: Array<DatabaseStore> = []
     const nodes: DatabaseNetwork[] = []
     for (let at = 0; at < count; at++) {
@@ -70,7 +70,7 @@ afterAll(async () => {
 /** Databases to reuse once their slots are released. Creating one takes longer than most tests. */
 const unused: string[] = []
 
-async function onPostgres(options: BedOptions, port = postgres.port): Promise<TopicsBed> {
+async function onPostgres(options: FixtureOptions, port = postgres.port): Promise<TopicsFixture> {
   const url = unused.pop() ?? postgres.database()
   const own = url.replace(`:${postgres.port}`, `:${port}`)
   const bed = await bedOn(

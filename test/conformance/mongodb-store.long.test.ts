@@ -6,7 +6,7 @@ import type {
 } from '../../src/adapters/stores/databases/database-store.ts'
 import { databaseStore } from '../../src/adapters/stores/databases/kinds.ts'
 import { connect } from '../../src/adapters/stores/databases/mongodb/driver.ts'
-import { isPassing } from '../../src/errors.ts'
+import { isTransientStoreError } from '../../src/errors.ts'
 import type { StoreOp } from '../../src/ports/store.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 import { hasMongo, MongoServer } from '../support/mongo-server.ts'
@@ -28,7 +28,7 @@ async function written(store: DatabaseStore, ops: readonly StoreOp[]): Promise<v
       if (!isFirst) await store.reopen()
       return await store.write(ops, { sync: true })
     } catch (error) {
-      if (!isPassing(error)) throw error
+      if (!isTransientStoreError(error)) throw error
     }
   }
 }
@@ -52,7 +52,9 @@ async function takenInMidWrite(server: MongoServer, url: string, user = '') {
   expect((await transactions()).currentInactive).toBeGreaterThanOrEqual(1)
   let next: DatabaseStore | undefined
   const isOpen = async (): Promise<boolean> => {
-    next = await opened(url).catch(error => (isPassing(error) ? undefined : Promise.reject(error)))
+    next = await opened(url).catch(error =>
+      isTransientStoreError(error) ? undefined : Promise.reject(error),
+    )
     return next !== undefined
   }
   await eventually(isOpen, 'the next one has the slot', 120_000)

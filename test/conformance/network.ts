@@ -5,10 +5,10 @@
  */
 
 import { describe, expect, test as plainTest } from 'vitest'
-import type { Network, Plane } from '../../src/ports/network.ts'
+import type { Network, NetworkChannel } from '../../src/ports/network.ts'
 import { NetworkLog } from '../support/network-log.ts'
 
-export interface NetworkBed {
+export interface NetworkFixture {
   /** The nodes, not yet started. Each has a unique ID. */
   readonly nodes: readonly Network[]
   /** Returns the node's listen address. It is known before startup, so tests can dial too early. */
@@ -19,7 +19,7 @@ export interface NetworkBed {
   dispose(): Promise<void>
 }
 
-export interface BedOptions {
+export interface FixtureOptions {
   readonly count: number
   /** This node has another secret. Only with `supports.strangers`. */
   readonly stranger?: number
@@ -36,7 +36,7 @@ export interface NetworkSupports {
 interface Flow {
   readonly from: NetworkLog
   readonly to: NetworkLog
-  readonly plane: Plane
+  readonly plane: NetworkChannel
   readonly frames: readonly Uint8Array[]
 }
 
@@ -49,7 +49,7 @@ const CREDIT_BYTES_MAX = 64 * 1024 * 1024
 
 export function networkConformance(
   name: string,
-  make: (options: BedOptions) => Promise<NetworkBed>,
+  make: (options: FixtureOptions) => Promise<NetworkFixture>,
   supports: NetworkSupports,
 ): void {
   const test = plainTest.extend<{ scene: ReturnType<typeof sceneOf> }>({
@@ -376,8 +376,8 @@ export function networkConformance(
 }
 
 /** Creates the nodes and wait helpers for one test. */
-function sceneOf(make: (options: BedOptions) => Promise<NetworkBed>) {
-  let bed: NetworkBed
+function sceneOf(make: (options: FixtureOptions) => Promise<NetworkFixture>) {
+  let bed: NetworkFixture
   let running: NetworkLog[] = []
 
   async function until(what: string, predicate: () => boolean): Promise<void> {
@@ -404,7 +404,7 @@ function sceneOf(make: (options: BedOptions) => Promise<NetworkBed>) {
   /** Makes nodes, and starts the first `started` of them. */
   async function nodes<N extends number>(
     count: N,
-    options: Omit<BedOptions, 'count'> & { readonly started?: number } = {},
+    options: Omit<FixtureOptions, 'count'> & { readonly started?: number } = {},
   ): Promise<Tuple<N>> {
     bed = await make({ count, ...options })
     const logs = bed.nodes.map(network => new NetworkLog(network))
@@ -417,7 +417,7 @@ function sceneOf(make: (options: BedOptions) => Promise<NetworkBed>) {
   }
 
   /** Two nodes; the first has dialled the second. */
-  async function pair(options: Omit<BedOptions, 'count'> = {}): Promise<[NetworkLog, NetworkLog]> {
+  async function pair(options: Omit<FixtureOptions, 'count'> = {}): Promise<[NetworkLog, NetworkLog]> {
     const [a, b] = await nodes(2, options)
     a.connect(bed.addressOf(1))
     await bothConnected(a, b)

@@ -5,8 +5,12 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { Message } from '../../src/adapters/network/database/messages.ts'
 import { DatabaseStore } from '../../src/adapters/stores/databases/database-store.ts'
 import { recordDatabase } from '../../src/adapters/stores/databases/records/database.ts'
-import type { Part, RecordDriver, Versioned } from '../../src/adapters/stores/databases/records/driver.ts'
-import { isPassing } from '../../src/errors.ts'
+import type {
+  EntryOp,
+  RecordDriver,
+  VersionedRecord,
+} from '../../src/adapters/stores/databases/records/driver.ts'
+import { isTransientStoreError } from '../../src/errors.ts'
 import { type DatabaseUnderTest, databaseConformance } from './database.ts'
 
 interface DriverUnderTest extends Pick<DatabaseUnderTest, 'server'> {
@@ -60,7 +64,7 @@ export function recordDriverConformance(
         // A blocked swap may abort another swap's transaction. Read the record to learn the outcome.
         const swap = (name: string): Promise<boolean> =>
           driver.swap(HEAD, before, recordOf(name), [putOf(name)]).catch(async (error: unknown) => {
-            if (!isPassing(error)) throw error
+            if (!isTransientStoreError(error)) throw error
             return (await driver.record(HEAD))?.version === name || swap(name)
           })
         const set = await Promise.all(names.map(swap))
@@ -129,10 +133,10 @@ export function recordDriverConformance(
   })
 }
 
-function recordOf(text: string): Versioned {
+function recordOf(text: string): VersionedRecord {
   return { version: text, body: Buffer.from(text) }
 }
 
-function putOf(text: string): Part {
+function putOf(text: string): EntryOp {
   return { type: 'put', area: 'data', key: Buffer.from(text), value: Buffer.from(text) }
 }

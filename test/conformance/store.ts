@@ -3,7 +3,7 @@
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { CursorOptions, Store, StoreCursor, StoreOp } from '../../src/ports/store.ts'
-import { CursorJudge } from './cursor-judge.ts'
+import { CursorChecker } from './cursor-judge.ts'
 
 export interface StoreUnderTest {
   readonly store: Store
@@ -205,7 +205,7 @@ export function storeConformance(
         )
         const range = { gte: 'a', lt: 'z', reverse }
         const cursor = store.cursor({ gte: bytes('a'), lt: bytes('z'), reverse })
-        const judge = new CursorJudge(range, model)
+        const judge = new CursorChecker(range, model)
         judge.judge(entriesOf(await settle(cursor.next(1))), 1)
         await settle(store.write([put('b', '2'), del('c'), put('d', '2')], { sync: true }))
         model.set('b', '2').set('d', '2').delete('c')
@@ -337,7 +337,7 @@ export function storeConformance(
         for (const key of [...model.keys()]) if (key >= step.gte && key < step.lt) model.delete(key)
       } else if (step.kind === 'cursor') {
         const range = { gte: bytes(step.gte), lt: bytes(step.lt), reverse: step.reverse }
-        cursors.push({ cursor: store.cursor(range), judge: new CursorJudge(step, model) })
+        cursors.push({ cursor: store.cursor(range), judge: new CursorChecker(step, model) })
       } else if (step.kind === 'next') {
         const open = cursors[step.cursor % Math.max(cursors.length, 1)]
         if (open === undefined) return
@@ -355,7 +355,7 @@ export function storeConformance(
 
 interface OpenCursor {
   readonly cursor: StoreCursor
-  readonly judge: CursorJudge
+  readonly judge: CursorChecker
 }
 
 type Step =

@@ -3,9 +3,9 @@
 import { afterEach, describe, expect, test } from 'vitest'
 import type { Topics } from '../../src/ports/network.ts'
 import { NetworkLog } from '../support/network-log.ts'
-import type { NetworkBed } from './network.ts'
+import type { NetworkFixture } from './network.ts'
 
-export interface TopicsBed extends NetworkBed {
+export interface TopicsFixture extends NetworkFixture {
   topicsOf(node: number): Topics
 }
 
@@ -19,9 +19,9 @@ interface Heard {
   readonly told: string[]
 }
 
-export function topicsConformance(name: string, make: (count: number) => Promise<TopicsBed>): void {
+export function topicsConformance(name: string, make: (count: number) => Promise<TopicsFixture>): void {
   describe(`${name} conforms to Topics`, { concurrent: false }, () => {
-    let bed: TopicsBed
+    let bed: TopicsFixture
     let logs: NetworkLog[] = []
 
     afterEach(async () => {
@@ -44,7 +44,7 @@ export function topicsConformance(name: string, make: (count: number) => Promise
         const topics = bed.topicsOf(i)
         const told: string[] = []
         topics.listen({
-          heard: (topic, isHeard) => told.push(`${topic} ${isHeard}`),
+          subscribersChanged: (topic, isHeard) => told.push(`${topic} ${isHeard}`),
           message: (topic, bytes) => messages.push(`${topic}: ${Buffer.from(bytes).toString()}`),
         })
         return { topics, messages, told }
@@ -100,16 +100,16 @@ export function topicsConformance(name: string, make: (count: number) => Promise
 
     test('tracks whether a topic has remote subscribers', async () => {
       const [a, b] = (await nodes(2)) as [Heard, Heard]
-      expect(a.topics.isHeard('t')).toBe(false)
+      expect(a.topics.hasSubscribers('t')).toBe(false)
       a.topics.subscribe('t')
       a.topics.subscribe('t')
-      await until('the other knows', () => b.topics.isHeard('t'))
-      expect(a.topics.isHeard('t')).toBe(false)
+      await until('the other knows', () => b.topics.hasSubscribers('t'))
+      expect(a.topics.hasSubscribers('t')).toBe(false)
       a.topics.unsubscribe('t')
-      await until('the other knows that, too', () => !b.topics.isHeard('t'))
+      await until('the other knows that, too', () => !b.topics.hasSubscribers('t'))
       publish(b, 'in vain')
       a.topics.subscribe('t')
-      await until('it is there again', () => b.topics.isHeard('t'))
+      await until('it is there again', () => b.topics.hasSubscribers('t'))
       publish(b, 'again')
       await until('it arrives', () => a.messages.length > 0)
       expect(a.messages).toEqual(['t: again'])
@@ -120,7 +120,7 @@ export function topicsConformance(name: string, make: (count: number) => Promise
     test('does not deduplicate identical messages', async () => {
       const [a, b] = (await nodes(2)) as [Heard, Heard]
       a.topics.subscribe('t')
-      await until('the other knows', () => b.topics.isHeard('t'))
+      await until('the other knows', () => b.topics.hasSubscribers('t'))
       publish(b, 'same')
       publish(b, 'same')
       await until('both arrive', () => a.messages.length >= 2)
@@ -130,21 +130,21 @@ export function topicsConformance(name: string, make: (count: number) => Promise
     test('a subscription survives reconnection and ends when the peer stops', async () => {
       const [a, b] = (await nodes(2)) as [Heard, Heard]
       a.topics.subscribe('t')
-      await until('the other knows', () => b.topics.isHeard('t'))
+      await until('the other knows', () => b.topics.hasSubscribers('t'))
       const [logA, logB] = logs as [NetworkLog, NetworkLog]
       for (let i = 0; i < 3; i++) {
         const before = logB.told.length
         logA.network.disconnect(logB.self)
         await until('it is cut', () => logB.told.length > before)
         await until('they are connected again', areConnected)
-        await until('the other knows again', () => b.topics.isHeard('t'))
+        await until('the other knows again', () => b.topics.hasSubscribers('t'))
         publish(b, `${i}`)
         await until('it arrives', () => a.messages.length > i)
       }
       expect(a.messages).toEqual(['t: 0', 't: 1', 't: 2'])
       logs.splice(0, 1)
       const stopped = logA.stop()
-      await until('nobody is left', () => !b.topics.isHeard('t'))
+      await until('nobody is left', () => !b.topics.hasSubscribers('t'))
       await stopped
     })
   })

@@ -12,7 +12,7 @@ import { buildPage } from '../../scripts/dashboard.ts'
 import { createNode, type Handlers, type Node, type Run } from '../../src/index.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
 import { eventually } from '../support/loopback-nodes.ts'
-import { click, fair, holds, looksTaken, signIn, write } from '../support/page-looks.ts'
+import { checkCount, click, expectAccessible, holds, signIn, write } from '../support/page-looks.ts'
 
 const TOKEN = 'a-token-that-only-this-test-knows'
 const HOSTILE = '<img src=x onerror="document.title=`taken`">'
@@ -61,7 +61,7 @@ try {
   await node?.close({ graceMs: 0 })
   rmSync(scratch, { recursive: true, force: true, maxRetries: 5 })
 }
-console.log(`${looksTaken()} looks at what the page changes`)
+console.log(`${checkCount()} looks at what the page changes`)
 
 async function making(page: Chromium, node: Node<Handlers>): Promise<void> {
   // The form rejects the same input as node.schedule(), shows the error at the field and focuses it.
@@ -70,7 +70,7 @@ async function making(page: Chromium, node: Node<Handlers>): Promise<void> {
   await holds(page, `text('#hint-cron').includes("has the hour '25'")`)
   await click(page, 'form', 'Create task')
   await holds(page, `document.activeElement.id === 'of-cron'`)
-  await fair(page, 'a form with a mistake')
+  await expectAccessible(page, 'a form with a mistake')
   await write(page, '#of-cron', '30 2 * * *')
   await write(page, '#of-tz', 'Europe/Paris')
   await write(page, '#of-id', 'night')
@@ -113,14 +113,14 @@ async function skipping(page: Chromium, node: Node<Handlers>): Promise<void> {
   await holds(page, `text('#hint-except').includes('Did you mean "weekend"')`)
   await write(page, '#of-except', 'weekend')
   await holds(page, `text('.why').includes('except weekend') && !/Sat|Sun/.test(text('.making .list'))`)
-  await fair(page, 'a form with a rule and a calendar')
+  await expectAccessible(page, 'a form with a rule and a calendar')
   await click(page, 'form', 'Create task')
   await holds(page, `text('h1') === 'payday'`)
   const before = (await node.task('payday'))?.nextAt as number
   await click(page, 'aside', 'Skip next run')
   await holds(page, `text('.top').includes('skips ')`)
   assert.ok(((await node.task('payday'))?.nextAt as number) > before)
-  await fair(page, 'a task that skips')
+  await expectAccessible(page, 'a task that skips')
   await click(page, 'aside', 'Clear skips')
   await holds(page, `!text('.top').includes('skips ')`)
   assert.equal((await node.task('payday'))?.nextAt, before)
@@ -134,16 +134,16 @@ async function backfilling(page: Chromium, node: Node<Handlers>): Promise<void> 
   await write(page, 'dialog label:nth-of-type(1) input', '2020-01-03')
   await write(page, 'dialog label:nth-of-type(2) input', '2020-01-06')
   await holds(page, `/2 occurrences would run.*in the calendar "weekend"/s.test(text('dialog'))`)
-  await fair(page, 'a backfill')
+  await expectAccessible(page, 'a backfill')
   await click(page, 'dialog', 'Start backfill')
   await holds(page, `location.hash.includes('backfill')`)
   assert.equal((await Array.fromAsync(node.tasks({ tag: 'backfill:payday' }))).length, 2)
   await page.evaluate(`location.hash = '#/tasks/summary'`)
   await holds(page, `text('aside .list').includes('pending')`)
-  await fair(page, 'a task that waits for others')
+  await expectAccessible(page, 'a task that waits for others')
   await page.evaluate(`location.hash = '#/'`)
   await holds(page, `text('main').includes('the database moves')`)
-  await fair(page, 'a frozen mesh')
+  await expectAccessible(page, 'a frozen mesh')
   await click(page, 'main', 'End freeze')
   await holds(page, `!text('main').includes('the database moves')`)
   assert.equal((await node.status()).freeze, undefined)
@@ -175,10 +175,10 @@ async function spreading(page: Chromium, node: Node<Handlers>): Promise<void> {
     page,
     `/8[0-2] runs are scheduled/.test(text('h1')) && text('.need').includes('80 runs start at')`,
   )
-  await fair(page, 'the forecast')
+  await expectAccessible(page, 'the forecast')
   await click(page, '.need', 'Add jitter')
   await holds(page, `text('dialog').includes('These tasks are defined in code')`)
-  await fair(page, 'spreading a herd')
+  await expectAccessible(page, 'spreading a herd')
   await click(page, 'dialog', 'Add jitter')
   await holds(page, `text('h1').includes('hours, at most')`)
   const next = await Promise.all(ids.map(async id => (await node.task(id))?.nextAt))
@@ -203,7 +203,7 @@ async function driving(page: Chromium, node: Node<Handlers>): Promise<void> {
   }`)
   await click(page, '.errors', 'Edit and retry')
   await holds(page, `document.querySelector('dialog textarea').value.includes('"to": "ann"')`)
-  await fair(page, 'a payload that is edited')
+  await expectAccessible(page, 'a payload that is edited')
   await write(page, 'dialog textarea', '{"to": "carl"}')
   await click(page, 'dialog', 'Retry')
   await holds(page, `text('.errors').includes('mail: 2 runs of 2 tasks')`)

@@ -1,11 +1,18 @@
 /** Tests how the task form parses input and describes daylight saving transitions. */
 
 import { expect, test } from 'vitest'
-import { checked, draftOf, emptyDraft, fieldOf, optionsOf, payloadOf } from '../../dashboard/draft.ts'
+import {
+  draftOf,
+  emptyDraft,
+  fieldOf,
+  optionsOf,
+  parsePayload,
+  validateDraft,
+} from '../../dashboard/draft.ts'
 import { idOfKey } from '../../src/model/task/derived-ids.ts'
 import { defineTask } from '../../src/model/task/options/validate.ts'
 import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
-import { nextClockChange, nightText } from '../../src/model/task/schedule/clock-changes.ts'
+import { clockChangeEffectText, nextClockChange } from '../../src/model/task/schedule/clock-changes.ts'
 import type { CronSchedule, Schedule } from '../../src/model/task/schedule/schedule.ts'
 import type { TaskView } from '../../src/model/task/views.ts'
 
@@ -61,21 +68,21 @@ test.each([
   [{ retryBase: 'soon' }, 'retryBase'],
   [{ start: '2027-01-02T00:00', end: '2027-01-01T00:00' }, 'end'],
 ] as const)('a validation error is assigned to its field: %j', (wrong, field) => {
-  const { error } = checked(emptyDraft({ name: 'work', ...wrong }), undefined, NOW)
+  const { error } = validateDraft(emptyDraft({ name: 'work', ...wrong }), undefined, NOW)
   expect(error?.code).toBe('INVALID')
   expect(error && fieldOf(error)).toBe(field)
 })
 
 test('a missing name is reported only on submit', () => {
-  expect(checked(emptyDraft(), undefined, NOW).error).toBeUndefined()
-  expect(checked(emptyDraft(), undefined, NOW, true).error?.field).toBe('name')
+  expect(validateDraft(emptyDraft(), undefined, NOW).error).toBeUndefined()
+  expect(validateDraft(emptyDraft(), undefined, NOW, true).error?.field).toBe('name')
 })
 
 function nightsOf(cron: string, dst: object = {}): (string | undefined)[] {
   const schedule: Schedule = viewOf({ id: 'a', name: 'work', cron, tz: 'Europe/Paris', dst }).schedule
   const spring = nextClockChange('Europe/Paris', NOW)
   const autumn = nextClockChange('Europe/Paris', (spring?.at ?? 0) + 1)
-  return [spring, autumn].map(change => change && nightText(schedule as CronSchedule, change))
+  return [spring, autumn].map(change => change && clockChangeEffectText(schedule as CronSchedule, change))
 }
 
 test('the effect of each daylight saving transition is described', () => {
@@ -95,5 +102,5 @@ test('the effect of each daylight saving transition is described', () => {
 })
 
 test('a payload with a 64-bit id is rejected instead of rounded', () => {
-  expect(() => payloadOf('{"customer":1234567890123456789}')).toThrow('would become 1234567890123456800')
+  expect(() => parsePayload('{"customer":1234567890123456789}')).toThrow('would become 1234567890123456800')
 })

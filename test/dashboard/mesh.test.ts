@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { arcsOf } from '../../dashboard/arcs.ts'
-import { meshNeeds } from '../../dashboard/mesh-needs.ts'
+import { meshIssues } from '../../dashboard/mesh-needs.ts'
 import type { MeshView, RingView, StatusView } from '../../src/model/task/views.ts'
 
 const NOW = Date.UTC(2026, 9, 24, 12)
@@ -27,12 +27,12 @@ function storeOf(store: string, more: Partial<MeshView['stores'][number]> = {}):
 }
 
 const titles = (status: StatusView, now = NOW): string[] =>
-  meshNeeds(status, null, now).map(({ title }) => title)
+  meshIssues(status, null, now).map(({ title }) => title)
 
 test('a lost node and its missing replicas are one issue with a forget action', () => {
   const stores = [storeOf('a'), storeOf('b', { skewMs: -700 }), storeOf('c', { state: 'gone' })]
   const ring = { nodes: [{ node: 'node-c', kept: 12 }] } as unknown as RingView
-  const needs = meshNeeds(statusOf({ stores }, { belowReplicas: 12 }), ring, NOW)
+  const needs = meshIssues(statusOf({ stores }, { belowReplicas: 12 }), ring, NOW)
   expect(needs.map(({ title }) => title)).toEqual([
     'Node node-c is presumed lost',
     'The clock of node node-b is 700ms behind',
@@ -52,11 +52,11 @@ test('missing replicas are an issue only if they are not being synced', () => {
 
 test('issues that stop work are marked as severe', () => {
   const stopped = statusOf({ ready: false, missing: 'two nodes are expected' })
-  expect(meshNeeds(stopped, null, NOW)[0]).toMatchObject({
+  expect(meshIssues(stopped, null, NOW)[0]).toMatchObject({
     isBad: true,
     reason: expect.stringContaining('Two nodes'),
   })
-  expect(meshNeeds(statusOf({}, { belowQuorum: 4 }), null, NOW)[0]?.isBad).toBe(true)
+  expect(meshIssues(statusOf({}, { belowQuorum: 4 }), null, NOW)[0]?.isBad).toBe(true)
   expect(titles(statusOf(), NOW - 60_000)).toEqual(["This browser's clock is 1m behind the node's clock"])
 })
 

@@ -2,17 +2,17 @@
 
 import { expect, test } from 'vitest'
 import { callEach } from '../../dashboard/bulk.ts'
-import { endsText } from '../../dashboard/ends.ts'
+import { outcomeSummary } from '../../dashboard/ends.ts'
 import { errorGroups } from '../../dashboard/error-groups.ts'
-import { linesOf, nextInstants, piecesOf } from '../../dashboard/lines.ts'
-import { failedLately, failingTasks, needsOf } from '../../dashboard/needs.ts'
-import { latenessOf, outcomeOf, type SeenRun } from '../../dashboard/outcomes.ts'
+import { nextOccurrences, segmentsOf, timelineRows } from '../../dashboard/lines.ts'
+import { failingTasks, findIssues, findRecentlyFailed } from '../../dashboard/needs.ts'
+import { type DisplayedRun, latenessOf, outcomeOf } from '../../dashboard/outcomes.ts'
 import { periodOf } from '../../dashboard/periods.ts'
-import { hrefOf, placeOf } from '../../dashboard/place.ts'
+import { hrefOf, parseRoute } from '../../dashboard/place.ts'
 import { RecentRuns } from '../../dashboard/recent-runs.ts'
-import { explained, storyOf } from '../../dashboard/story.ts'
+import { describeExplanation, describeRun } from '../../dashboard/story.ts'
 import { TaskList } from '../../dashboard/task-list.ts'
-import { awayText, scheduleInWords } from '../../dashboard/words.ts'
+import { relativeTimeText, scheduleInWords } from '../../dashboard/words.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
 import { nextClockChange } from '../../src/model/task/schedule/clock-changes.ts'
@@ -54,9 +54,9 @@ function runOf(task: string, at: number, more: Partial<RunView> = {}): RunView {
 
 test('a route round-trips through its URL with special characters in the id and filters', () => {
   const query = { q: 'a&b=c?#/', state: 'dead' }
-  expect(placeOf(hrefOf('tasks', 'a/b~1 %@7', query))).toEqual({ view: 'tasks', id: 'a/b~1 %@7', query })
-  expect(placeOf('')).toEqual({ view: '', id: undefined, query: {} })
-  expect(placeOf('#/tasks/%E0%A4%A').id).toBe('%E0%A4%A')
+  expect(parseRoute(hrefOf('tasks', 'a/b~1 %@7', query))).toEqual({ view: 'tasks', id: 'a/b~1 %@7', query })
+  expect(parseRoute('')).toEqual({ view: '', id: undefined, query: {} })
+  expect(parseRoute('#/tasks/%E0%A4%A').id).toBe('%E0%A4%A')
 })
 
 test("lateness depends on the task's precision and excludes retry delays", () => {
@@ -79,8 +79,8 @@ test('a run in both the history and an event is counted once', () => {
     attempt: 1,
     node: '',
   } as const
-  recent.hear([{ ...event, type: 'start', at: NOW + 5 }])
-  recent.hear([{ ...event, state: 'completed', startedAt: NOW + 5, at: NOW + 50 }] as MeshEvent[])
+  recent.applyEvents([{ ...event, type: 'start', at: NOW + 5 }])
+  recent.applyEvents([{ ...event, state: 'completed', startedAt: NOW + 5, at: NOW + 50 }] as MeshEvent[])
   recent.add([run, runOf('b', NOW, { state: 'failed' })])
   recent.add([run])
   expect(recent.total(NOW + MINUTE)).toMatchObject({ ended: 2, failed: 1, onTime: 1, p50: 5 })
@@ -93,10 +93,10 @@ test('a run is shown as waiting until it resumes', () => {
   const event = { run, task: 'a', name: 'work', scheduledAt, attempt: 1, node: '' } as const
   const seen = () =>
     [...recent.all()].map(({ state, startedAt, latenessMs }) => [state, startedAt, latenessMs])
-  recent.hear([{ ...event, type: 'start', at: NOW + 5 }])
-  recent.hear([{ ...event, type: 'wait', steps: ['approved'], nextAt: null, at: NOW + 50 }])
+  recent.applyEvents([{ ...event, type: 'start', at: NOW + 5 }])
+  recent.applyEvents([{ ...event, type: 'wait', steps: ['approved'], nextAt: null, at: NOW + 50 }])
   expect(seen()).toEqual([['waiting', NOW + 5, 5]])
-  recent.hear([{ ...event, type: 'go-on', at: NOW + 9000 }])
+  recent.applyEvents([{ ...event, type: 'go-on', at: NOW + 9000 }])
   expect(seen()).toEqual([['running', NOW + 5, 5]])
 })
 
@@ -113,7 +113,7 @@ test('a busy hour is fully counted, and sampling keeps the runs of rare handlers
     }
     return { ...of, type: 'run', state: 'completed', startedAt: at, at, node: '' } as MeshEvent
   })
-  recent.hear(events)
+  recent.applyEvents(events)
   const runs = [...recent.all()]
   expect(recent.total(NOW + 50 * MINUTE).ended).toBe(10_000)
   expect(runs.length).toBeLessThanOrEqual(4000)
@@ -143,18 +143,18 @@ test("timeline rows with problems come first, and one-shot tasks share their han
     taskOf('x-1', { ...once, name: 'mail' }),
     taskOf('x-2', { ...once, name: 'mail' }),
   ]
-  const runs: SeenRun[] = [
+  const runs: DisplayedRun[] = [
     runOf('x-1', NOW - MINUTE, { name: 'mail', state: 'failed' }),
     runOf('x-2', NOW - MINUTE, { name: 'mail' }),
     runOf('a', NOW - 2 * MINUTE),
   ]
-  const lines = linesOf(tasks, runs, span)
+  const lines = timelineRows(tasks, runs, span)
   expect(lines.map(({ name, worst }) => [name, worst])).toEqual([
     ['mail', 'failed'],
     ['b', 'next'],
     ['a', 'ok'],
   ])
-  const pieces = piecesOf(lines[2]!, span, 60, NOW)
+  const pieces = segmentsOf(lines[2]!, span, 60, NOW)
   expect(pieces.map(({ outcome, count }) => [outcome, count])).toEqual([
     ['ok', 1],
     ['next', 59],
@@ -170,8 +170,8 @@ test('an unfinished run extends to now, even if it started before the visible ra
     open('x-2', NOW - 5 * MINUTE, 'waiting'),
     open('x-3', NOW - 30 * MINUTE, 'running'),
   ]
-  const [line] = linesOf([], runs, span)
-  expect(piecesOf(line!, span, 60, NOW)).toEqual([
+  const [line] = timelineRows([], runs, span)
+  expect(segmentsOf(line!, span, 60, NOW)).toEqual([
     { from: 0, to: 0.5, outcome: 'waiting', count: 2, isOpen: true },
     { from: 0.25, to: 0.5, outcome: 'running', count: 1, isOpen: true },
   ])
@@ -185,11 +185,11 @@ test('upcoming occurrences follow the schedule across a daylight saving transiti
     dst: { gap: 'auto', overlap: 'auto' },
   } as const
   const nextAt = Date.UTC(2026, 9, 24, 7)
-  const instants = nextInstants(taskOf('a', { schedule, nextAt }), Number.POSITIVE_INFINITY, 3)
+  const instants = nextOccurrences(taskOf('a', { schedule, nextAt }), Number.POSITIVE_INFINITY, 3)
   expect(instants).toEqual([nextAt, Date.UTC(2026, 9, 25, 8), Date.UTC(2026, 9, 26, 8)])
   expect(nextClockChange('Europe/Paris', nextAt)).toEqual({ at: Date.UTC(2026, 9, 25, 1), byMs: -3_600_000 })
   expect(nextClockChange('UTC', nextAt)).toBeUndefined()
-  expect(nextInstants(taskOf('a', { state: 'paused' }), NOW + 60 * MINUTE)).toEqual([])
+  expect(nextOccurrences(taskOf('a', { state: 'paused' }), NOW + 60 * MINUTE)).toEqual([])
   expect(scheduleInWords(schedule, NOW)).toBe('At 09:00, Europe/Paris')
 })
 
@@ -205,7 +205,7 @@ test('each issue lists its reason and its retryable tasks', () => {
     taskOf('m-2', { name: 'mail', state: 'dead' }),
   ]
   const errors = new Map([['m-1', { name: 'Error', message: '550 no such user' }]])
-  const needs = needsOf({ status, ring: null, dead, hasMoreDead: false, errors, failing: [], now: NOW })
+  const needs = findIssues({ status, ring: null, dead, hasMoreDead: false, errors, failing: [], now: NOW })
   expect(needs.map(({ title }) => title)).toEqual([
     'No worker for thumbnail: 1 run waiting',
     'mail failed permanently: 2 tasks',
@@ -220,7 +220,7 @@ test('each issue lists its reason and its retryable tasks', () => {
   }
   const hanging = [{ ...hang, startedAt: NOW - 600_000, usualMs: 40_000, behind: 10 }]
   const all = { ring: null, dead, hasMoreDead: false, errors, failing: [], now: NOW }
-  const [first] = needsOf({ status: { ...status, hanging }, ...all })
+  const [first] = findIssues({ status: { ...status, hanging }, ...all })
   expect(first).toMatchObject({ isBad: true, end: 'backup@1', see: { id: 'backup' } })
   expect(first?.title).toMatch(/^backup has not run since \d\d:\d\d/)
   expect(first?.reason).toMatch(
@@ -228,7 +228,7 @@ test('each issue lists its reason and its retryable tasks', () => {
   )
   expect(needs[1]).toMatchObject({ reason: '550 no such user', dead: ['m-1', 'm-2'] })
   expect(
-    needsOf({
+    findIssues({
       ring: null,
       status: { ...status, withoutWorker: [] },
       dead: [],
@@ -248,7 +248,7 @@ test('failing recurring tasks are grouped by handler and escalate with repeated 
   const held = failed('held', 4, { state: 'paused' })
   expect(failingTasks([...tasks, held]).map(({ id }) => id)).toEqual(['a', 'b'])
   const needs = (failing: readonly TaskView[]) =>
-    needsOf({
+    findIssues({
       status: { mesh: null, now: NOW, takesWork: true, withoutWorker: [] } as unknown as StatusView,
       ...{ ring: null, dead: [], hasMoreDead: false, failing, now: NOW },
       errors: new Map([['b', { name: 'Error', message: 'refused' }]]),
@@ -264,7 +264,7 @@ test('failing recurring tasks are grouped by handler and escalate with repeated 
 
 test('each run state has a description', () => {
   const error = { name: 'Error', message: 'refused' }
-  const story = (more: Partial<RunView>) => storyOf(runOf('a', NOW, more), taskOf('a'), NOW + 10_000)
+  const story = (more: Partial<RunView>) => describeRun(runOf('a', NOW, more), taskOf('a'), NOW + 10_000)
   expect(story({})).toBe('The run started on time and completed after 45ms.')
   expect(story({ attempt: 3 })).toContain('2 earlier attempts failed')
   expect(story({ state: 'failed', error })).toContain('the error is not retryable')
@@ -310,7 +310,7 @@ test('a crontab task is labelled and searchable by its command', async () => {
   const id = 'crontab:crontab:00321b06318a9001'
   const line = taskOf(id, { name: 'command', payload: { command: 'backup --all', env: {} } })
   const span = { from: NOW - 60 * MINUTE, to: NOW + 60 * MINUTE }
-  expect(linesOf([line], [], span)[0]).toMatchObject({ name: 'backup --all', task: id })
+  expect(timelineRows([line], [], span)[0]).toMatchObject({ name: 'backup --all', task: id })
   const mesh = {
     tasks: async ({ key }: { readonly key?: string }) => ({
       ...{ items: key === undefined ? [line, taskOf('other')] : [], after: null },
@@ -332,7 +332,7 @@ test('a bulk action continues after a rejection and reports it', async () => {
 test('relative times omit an insignificant second unit', () => {
   expect(
     [250, 5400, 65_000, 45 * MINUTE + 9000, -3 * 3_600_000, 50 * 3_600_000].map(ms =>
-      awayText(NOW + ms, NOW),
+      relativeTimeText(NOW + ms, NOW),
     ),
   ).toEqual(['now', 'in 5s', 'in 1m 5s', 'in 45m', '3h ago', 'in 2d'])
 })
@@ -351,19 +351,19 @@ test('the summary separates retried runs from unresolved failures', () => {
     key,
     runs: Array.from({ length: count }, (_, i) => runOf(`${key}-${i}`, NOW)) as [RunView],
   })
-  const told = (groups: ReturnType<typeof group>[], isWhole = true) => endsText(counts, groups, isWhole)
+  const told = (groups: ReturnType<typeof group>[], isWhole = true) => outcomeSummary(counts, groups, isWhole)
   expect(told([group('a', 4), group('b', 2)])).toBe('96 runs finished. 6 failed with 2 different errors.')
   expect(told([group('a', 2)])).toBe('96 runs finished. 2 failed, 4 more were retried.')
   expect(told([])).toBe('96 runs finished. 6 failed and were retried.')
   // If not all failures were loaded, the number of unresolved failures is unknown.
   expect(told([group('a', 2)], false)).toBe('96 runs finished. 6 failed.')
-  expect(endsText([], [], true)).toBe('nothing ran.')
+  expect(outcomeSummary([], [], true)).toBe('nothing ran.')
 })
 
 test('the description of a restarted run names the node that lost the first attempt', () => {
   const [lost, other] = ['A', 'B'].map(each => `12D3KooW${each.repeat(44)}`) as [string, string]
   const attempt = { worker: '', latenessMs: 0 }
-  const story = explained(
+  const story = describeExplanation(
     {
       at: NOW,
       verdict: 'ran',
@@ -399,7 +399,7 @@ test('the "last night" period runs from the previous evening to the morning', ()
 test('failing tasks outside the loaded set are found through their runs and fetched once', async () => {
   const read: string[] = []
   const runs = ['seen', 'far', 'far', 'gone'].map(task => ({ task }) as RunView)
-  const found = await failedLately(
+  const found = await findRecentlyFailed(
     {
       history: async (_, limit) => ({ items: runs.slice(0, limit) }),
       task: async id => {

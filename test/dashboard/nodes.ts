@@ -12,7 +12,7 @@ import { buildPage } from '../../scripts/dashboard.ts'
 import { createNode, type Handlers, type Node, type Run } from '../../src/index.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
 import { freePort } from '../support/free-port.ts'
-import { click, fair, holds, looksTaken, signIn, write } from '../support/page-looks.ts'
+import { checkCount, click, expectAccessible, holds, signIn, write } from '../support/page-looks.ts'
 
 const TOKEN = 'a-token-that-only-this-test-knows'
 const HOSTILE = '<img src=x onerror="document.title=`taken`">'
@@ -52,7 +52,7 @@ try {
   await Promise.all(open.map(node => node.close({ graceMs: 0 })))
   rmSync(scratch, { recursive: true, force: true, maxRetries: 5 })
 }
-console.log(`${looksTaken()} looks at the page of a mesh in a browser`)
+console.log(`${checkCount()} looks at the page of a mesh in a browser`)
 
 async function mesh(page: Chromium): Promise<void> {
   const addresses: string[] = []
@@ -73,7 +73,7 @@ async function mesh(page: Chromium): Promise<void> {
   const url = node.http?.url as string
   page.origins.push(url)
   await page.show(url)
-  await fair(page, 'signing in')
+  await expectAccessible(page, 'signing in')
   await signIn(page, 'wrong')
   await holds(page, `document.querySelector('#problem').textContent.includes('is not valid')`)
   await signIn(page, TOKEN)
@@ -86,7 +86,7 @@ async function mesh(page: Chromium): Promise<void> {
   )
   await holds(page, `document.querySelectorAll('.nodes li').length === 3`)
   await holds(page, `document.querySelectorAll('.chart canvas').length === 2`)
-  await fair(page, 'the overview')
+  await expectAccessible(page, 'the overview')
 
   // Navigate to a task by keyboard.
   await page.press('/')
@@ -94,17 +94,17 @@ async function mesh(page: Chromium): Promise<void> {
   for (const letter of 'invo') await page.press(letter)
   await holds(page, `location.hash === '#/tasks?q=invo' && text('h1') === '1 matching task'`)
   await small(page, ['id', 'state', 'handler', 'schedule'])
-  await fair(page, 'the tasks')
+  await expectAccessible(page, 'the tasks')
   await page.evaluate(`document.querySelector('.id a').click()`)
   await holds(page, `text('.why').includes('failed permanently') && text('pre').includes('onerror')`)
-  await fair(page, 'a task that failed')
+  await expectAccessible(page, 'a task that failed')
   assert.notEqual(await page.evaluate('document.title'), 'taken')
 
   // A message resumes the run, and the dashboard updates without a reload.
   await page.evaluate(`location.hash = '#/tasks/order-9'`)
   await holds(page, `text('.why').includes('is waiting for the message')`)
   await click(page, '.top .acts', 'Send a message')
-  await fair(page, 'a dialog')
+  await expectAccessible(page, 'a dialog')
   await click(page, 'dialog', 'Send')
   await holds(page, `text('.why').includes('completed')`)
 
@@ -124,7 +124,7 @@ async function mesh(page: Chromium): Promise<void> {
     `[...document.querySelectorAll('option')].some(({ value }) => value === text('.past-runs tbody .node'))`,
   )
   await small(page, ['ended', 'id', 'state', 'handler', 'node', 'result', 'end'])
-  await fair(page, 'the runs')
+  await expectAccessible(page, 'the runs')
 
   // Test bulk actions. Filters and the token must survive a reload.
   await page.evaluate(`location.hash = '#/tasks?name=beat'`)

@@ -15,7 +15,7 @@ import { HttpClient } from '../../src/http/client.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
 import { freePort } from '../support/free-port.ts'
 import { NodeProcess } from '../support/node-process.ts'
-import { click, fair, holds, looksTaken, signIn } from '../support/page-looks.ts'
+import { checkCount, click, expectAccessible, holds, signIn } from '../support/page-looks.ts'
 
 const TOKEN = 'a-token-that-only-this-test-knows'
 /** Each run has two events. */
@@ -67,7 +67,7 @@ try {
   for (const node of nodes) node.kill()
   rmSync(scratch, { recursive: true, force: true, maxRetries: 5 })
 }
-console.log(`${looksTaken()} looks at the page of a mesh that loses a node`)
+console.log(`${checkCount()} looks at the page of a mesh that loses a node`)
 process.exit()
 
 /** Resolves with the addresses of the APIs once each node knows of them all. */
@@ -175,14 +175,14 @@ async function killed(page: Chromium, calls: HttpClient): Promise<void> {
     page,
     `text('h1') === '4 nodes, no issues.' && document.querySelectorAll('.members tbody tr').length === 4`,
   )
-  await fair(page, 'the mesh')
+  await expectAccessible(page, 'the mesh')
   nodes[0]?.kill()
   await holds(page, `text('.live').includes('(failover)')`)
   await holds(
     page,
     `text('h1').startsWith('3 of 4 nodes are live') && text('.needs').includes('Restart the node')`,
   )
-  await fair(page, 'the mesh without a node')
+  await expectAccessible(page, 'the mesh without a node')
   // The dashboard still receives events and performs actions.
   await page.evaluate(`location.hash = '#/tasks/heartbeat'`)
   await holds(page, `document.querySelectorAll('.runs li').length > 3`)
@@ -237,7 +237,7 @@ async function silent(page: Chromium): Promise<void> {
   await holds(page, `text('h1') === '51 tasks' && text('tbody').includes('heartbeat')`)
   await page.evaluate(`location.hash = '#/'`)
   await holds(page, `text('h1') === '51 tasks, no issues.' && text('.as-of') !== ''`)
-  await fair(page, 'what was known of a node')
+  await expectAccessible(page, 'what was known of a node')
   begin()
   await holds(
     page,

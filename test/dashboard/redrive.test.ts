@@ -2,8 +2,8 @@
 
 import { expect, test } from 'vitest'
 import { errorGroups } from '../../dashboard/error-groups.ts'
-import { drivenText, redrive } from '../../dashboard/redrive.ts'
-import { mergePatched } from '../../src/lib/json.ts'
+import { redrive, redriveSummary } from '../../dashboard/redrive.ts'
+import { applyMergePatch } from '../../src/lib/json.ts'
 import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
 import type { Schedule } from '../../src/model/task/schedule/schedule.ts'
 import type { RunView, TaskView } from '../../src/model/task/views.ts'
@@ -68,7 +68,7 @@ test('a bulk retry counts retried, no longer failed and rejected runs', async ()
   const runs = ['once', 'daily', 'ended', 'full'].map(task => failedRun(task))
   const outcome = await redrive(calls, runs)
   expect(asked).toEqual([['retry', ...runs.map(({ id }) => id)]])
-  expect(drivenText(outcome)).toBe(
+  expect(redriveSummary(outcome)).toBe(
     '2 runs retried, 1 no longer needed a retry, 1 could not be retried: later',
   )
 })
@@ -76,7 +76,7 @@ test('a bulk retry counts retried, no longer failed and rejected runs', async ()
 test('a new payload retries a one-shot task and schedules a one-shot copy of a recurring task', async () => {
   const { calls, asked } = fakeCalls()
   const outcome = await redrive(calls, [failedRun('once'), failedRun('daily')], payload =>
-    mergePatched(payload, { to: 'carl', copy: null }),
+    applyMergePatch(payload, { to: 'carl', copy: null }),
   )
   expect(outcome.started).toHaveLength(2)
   expect(asked).toContainEqual(['retry', 'once', { to: 'carl' }])

@@ -9,7 +9,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { buildPage } from '../../scripts/dashboard.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
-import { fair, holds, looksTaken, signIn, write } from '../support/page-looks.ts'
+import { checkCount, expectAccessible, holds, signIn, write } from '../support/page-looks.ts'
 import { openScene, SCENE_TOKEN, type Scene } from './scene.ts'
 
 const DOCS = join(import.meta.dirname, '../../docs')
@@ -29,7 +29,7 @@ try {
   scene = await openScene('empty')
   await enter(browser, scene)
   await holds(browser, `text('h1') === 'Nothing is scheduled yet.' && text('pre').includes('node.schedule')`)
-  await fair(browser, 'an empty overview')
+  await expectAccessible(browser, 'an empty overview')
   // Chromium logs a 404 for the finished task, and failed requests while the first mesh shuts down.
   const expected =
     /ERR_CONNECTION_REFUSED|503 \(Service Unavailable\)|404 \(Not Found\).*\/v1\/tasks\/invoice-7"/
@@ -42,7 +42,7 @@ try {
   await browser?.close()
   await scene?.close()
 }
-console.log(`${looksTaken()} looks at the page of meshes with and without a past`)
+console.log(`${checkCount()} looks at the page of meshes with and without a past`)
 process.exit()
 
 async function enter(page: Chromium, { urls }: Scene): Promise<void> {
@@ -66,7 +66,7 @@ async function trouble(page: Chromium): Promise<void> {
     page,
     `text('.two').includes('failed') && text('[aria-labelledby=late] .legend').includes('p99')`,
   )
-  await fair(page, 'the overview of a mesh in trouble')
+  await expectAccessible(page, 'the overview of a mesh in trouble')
   await picture(page, 'page-overview')
 
   // The list shows a task's problem even if its state is "scheduled".
@@ -75,7 +75,7 @@ async function trouble(page: Chromium): Promise<void> {
     page,
     `/mail.invoice.*failed \\d times/.test(text('tbody')) && /thumb-1.*no handler/.test(text('tbody'))`,
   )
-  await fair(page, 'tasks that fail')
+  await expectAccessible(page, 'tasks that fail')
 
   await page.evaluate(`location.hash = '#/tasks/search.index'`)
   // A node crashed during this run, and another node restarted it.
@@ -85,7 +85,7 @@ async function trouble(page: Chromium): Promise<void> {
   )
   await holds(page, `/Attempt 1 started on time on node node-. and was lost after/.test(text('.why'))`)
   await holds(page, `text('.legend').includes('started twice') && text('.legend').includes('upcoming')`)
-  await fair(page, 'a run that was begun twice')
+  await expectAccessible(page, 'a run that was begun twice')
   await picture(page, 'page-task')
 
   await page.evaluate(`location.hash = '#/tasks/report.hourly?at=' + (Date.now() - 7_200_000)`)
@@ -95,7 +95,7 @@ async function trouble(page: Chromium): Promise<void> {
   await page.evaluate(
     `[...document.querySelectorAll('.card button')].find(each => each.textContent.startsWith('Edit and retry')).click()`,
   )
-  await fair(page, 'a payload that is edited')
+  await expectAccessible(page, 'a payload that is edited')
   await write(page, 'dialog textarea', '{ "to": "eve@example.com" }')
   await page.evaluate(`document.querySelector('dialog form').requestSubmit()`)
   await holds(page, `text('.why').includes('completed') && text('pre').includes('eve@example.com')`)

@@ -2,13 +2,13 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { ROLES, type Role } from '../../src/api/contracts/access.ts'
 import { ROUTES } from '../../src/http/routes.ts'
 import type { EngineEvent } from '../../src/model/wire/calls.ts'
-import { type Answer, ApiBed } from './bed.ts'
+import { type Answer, ApiFixture } from './bed.ts'
 
-let bed: ApiBed
+let bed: ApiFixture
 const keys = new Map<Role, string>()
 
 beforeAll(async () => {
-  bed = await ApiBed.open()
+  bed = await ApiFixture.open()
   for (const role of ROLES) keys.set(role, await add({ name: `the-${role}`, role }))
 })
 afterAll(() => bed.close())

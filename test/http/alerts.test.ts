@@ -2,12 +2,12 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { text as textOf } from 'node:stream/consumers'
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
-import { ApiBed } from './bed.ts'
+import { ApiFixture } from './bed.ts'
 
-let bed: ApiBed
+let bed: ApiFixture
 
 beforeEach(async () => {
-  bed = await ApiBed.open()
+  bed = await ApiFixture.open()
 })
 
 afterEach(() => bed.close())

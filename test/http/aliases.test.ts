@@ -1,7 +1,7 @@
 import { expect, onTestFinished, test } from 'vitest'
 import { HttpClient } from '../../src/http/client.ts'
 import type { Run } from '../../src/index.ts'
-import { ApiBed } from './bed.ts'
+import { ApiFixture } from './bed.ts'
 
 const workflow = (step: string) => async (run: Run) => {
   const result = await run.step(step, () => step)
@@ -15,7 +15,7 @@ test.each([
   ['/v1/failures/retry', 'ignoreStepChanges'],
   ['/v1/failures/retry', 'asItIs'],
 ])('POST %s resumes a blocked run with %s', async (path, option) => {
-  const bed = await ApiBed.open({ log: false, handlers: { order: workflow('charge') } })
+  const bed = await ApiFixture.open({ log: false, handlers: { order: workflow('charge') } })
   onTestFinished(() => bed.close())
   const { node } = bed
   const latestRun = async () => (await node.runs('a'))[0]

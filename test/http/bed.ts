@@ -13,7 +13,7 @@ export interface Answer {
   }
 }
 
-export class ApiBed {
+export class ApiFixture {
   readonly node: Node<Handlers>
   readonly url: string
   readonly token: string
@@ -26,7 +26,7 @@ export class ApiBed {
     this.token = node.http?.token ?? ''
   }
 
-  static async open(options: CreateNodeOptions<Handlers> = {}): Promise<ApiBed> {
+  static async open(options: CreateNodeOptions<Handlers> = {}): Promise<ApiFixture> {
     const held: Array<() => void> = []
     const node = await createNode<Handlers>({
       http: '127.0.0.1:0',
@@ -42,7 +42,7 @@ export class ApiBed {
       },
       ...options,
     })
-    return new ApiBed(node, held)
+    return new ApiFixture(node, held)
   }
 
   release(): void {

@@ -3,13 +3,13 @@ import { createServer as createTcp } from 'node:net'
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
 import { HttpClient } from '../../src/http/client.ts'
 import type { MeshEvent } from '../../src/model/wire/events.ts'
-import { ApiBed } from './bed.ts'
+import { ApiFixture } from './bed.ts'
 
-let bed: ApiBed
+let bed: ApiFixture
 let client: HttpClient
 
 beforeAll(async () => {
-  bed = await ApiBed.open()
+  bed = await ApiFixture.open()
   client = new HttpClient({ url: `${bed.url}/`, token: bed.token, timeoutMs: 10_000 })
 })
 afterAll(() => bed.close())
@@ -41,7 +41,7 @@ describe('HttpClient', () => {
   })
 
   test('watches events until aborted and fails over to the next node', async () => {
-    const other = await ApiBed.open()
+    const other = await ApiFixture.open()
     // The test gives both nodes one token, as those of a mesh may have.
     const nodes = [`${other.url}`, bed.url]
     const tokens = new Map([
@@ -62,7 +62,7 @@ describe('HttpClient', () => {
         events.push(event)
     }
     const watching = watch()
-    const heard = async (node: ApiBed, id: string): Promise<void> => {
+    const heard = async (node: ApiFixture, id: string): Promise<void> => {
       for (let i = 0; !events.some(event => 'task' in event && event.task.startsWith(id)); i++) {
         expect(i).toBeLessThan(200)
         await node.node.schedule({ name: 'double', id: `${id}-${i}`, after: '1h' })

@@ -8,18 +8,18 @@ import type { Task } from '../../src/api/types.ts'
 import { createHttpClient } from '../../src/http/index.ts'
 import type { RunView } from '../../src/model/task/views.ts'
 import { importsOf, ROOT } from '../architecture/source.ts'
-import { ApiBed } from './bed.ts'
+import { ApiFixture } from './bed.ts'
 
 interface Handlers {
   double: (run: { payload: number }) => Promise<number>
   fail: () => never
 }
 
-let bed: ApiBed
+let bed: ApiFixture
 const proxies: Server[] = []
 
 beforeAll(async () => {
-  bed = await ApiBed.open()
+  bed = await ApiFixture.open()
 })
 afterAll(() => bed.close())
 afterEach(() => {

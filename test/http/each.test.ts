@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { IDS_MAX } from '../../src/http/contract.ts'
-import { ApiBed } from './bed.ts'
+import { ApiFixture } from './bed.ts'
 
-let bed: ApiBed
+let bed: ApiFixture
 
 beforeEach(async () => {
-  bed = await ApiBed.open({ log: false, handlers: { work: () => 'done' } })
+  bed = await ApiFixture.open({ log: false, handlers: { work: () => 'done' } })
   await bed.node.schedule(
     Array.from({ length: 120 }, (_, i) => ({ id: `t${i}`, name: 'work', every: '1h' })) as never,
   )

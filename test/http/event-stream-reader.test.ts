@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { eventsOf } from '../../src/http/client.ts'
+import { readServerSentEvents } from '../../src/http/client.ts'
 import { runs } from '../support/tasks.ts'
 
 const streamOf = (parts: readonly Uint8Array[]): ReadableStream<Uint8Array> =>
@@ -13,7 +13,7 @@ const streamOf = (parts: readonly Uint8Array[]): ReadableStream<Uint8Array> =>
 
 async function read(parts: readonly Uint8Array[]): Promise<unknown[]> {
   const events: unknown[] = []
-  for await (const event of eventsOf(streamOf(parts))) events.push(event)
+  for await (const event of readServerSentEvents(streamOf(parts))) events.push(event)
   return events
 }
 
@@ -33,7 +33,7 @@ test('events are parsed across any chunk boundaries, line endings and comments',
 })
 
 test('a silent stream times out with UNREACHABLE', async () => {
-  const silent = eventsOf(new ReadableStream(), 1)
+  const silent = readServerSentEvents(new ReadableStream(), 1)
   await expect(silent.next()).rejects.toMatchObject({ code: 'UNREACHABLE' })
 })
 

@@ -2,12 +2,12 @@ import { connect } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { checkLatencyInSoak } from '../support/latency.ts'
-import { ApiBed } from './bed.ts'
+import { ApiFixture } from './bed.ts'
 
-let bed: ApiBed
+let bed: ApiFixture
 
 beforeAll(async () => {
-  bed = await ApiBed.open()
+  bed = await ApiFixture.open()
 })
 afterAll(() => bed.close())
 
@@ -103,7 +103,7 @@ test('a client that does not read does not block other clients', async () => {
 })
 
 test('the event stream ends when the node closes', async () => {
-  const own = await ApiBed.open()
+  const own = await ApiFixture.open()
   const { body } = await fetch(`${own.url}/v1/events`, { headers: { authorization: `Bearer ${own.token}` } })
   const began = Date.now()
   const [, text] = await Promise.all([own.close(), new Response(body).text()])

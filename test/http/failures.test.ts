@@ -1,16 +1,16 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { Failures } from '../../src/http/failures.ts'
 import { NonRetryableError } from '../../src/index.ts'
-import { ApiBed } from './bed.ts'
+import { ApiFixture } from './bed.ts'
 
-let bed: ApiBed
+let bed: ApiFixture
 let isMended: boolean
 const seen: unknown[] = []
 
 beforeEach(async () => {
   isMended = false
   seen.length = 0
-  bed = await ApiBed.open({
+  bed = await ApiFixture.open({
     log: false,
     handlers: {
       send: run => {

@@ -3,14 +3,14 @@ import fc from 'fast-check'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { ROUTES } from '../../src/http/routes.ts'
 import { compile } from '../../src/lib/json-schema.ts'
-import { ApiBed } from './bed.ts'
+import { ApiFixture } from './bed.ts'
 import { type Description, type DrawnRequest, requestsOf, resolved } from './drawn.ts'
 
-let bed: ApiBed
+let bed: ApiFixture
 let api: Description
 
 beforeAll(async () => {
-  bed = await ApiBed.open()
+  bed = await ApiFixture.open()
   // Without a token, as tools fetch it.
   api = (await (await fetch(`${bed.url}/v1/openapi.json`)).json()) as Description
 })
@@ -63,13 +63,13 @@ test('every node method has a route or a documented exemption', () => {
     methods.push(...Object.getOwnPropertyNames(each))
   const inner = new Set([
     'constructor',
-    'handedOutAfter',
+    'bufferEventsUntil',
     'tell',
     'serve',
     'changed',
-    'closeRest',
+    'closeExtensions',
     'announceListeners',
-    'tellOfUnnamed',
+    'onRecurringWithoutId',
     'onHandlerWarning',
   ])
   const ofRoutes = new Set(['scheduleEach', 'taskPage', 'end', 'missing', 'waitsFor', 'redrive'])

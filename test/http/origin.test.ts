@@ -5,11 +5,11 @@
 
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { HttpNode } from '../../src/cli/http-node.ts'
-import { ApiBed } from './bed.ts'
+import { ApiFixture } from './bed.ts'
 
-let bed: ApiBed
+let bed: ApiFixture
 beforeEach(async () => {
-  bed = await ApiBed.open({ log: false })
+  bed = await ApiFixture.open({ log: false })
 })
 afterEach(() => bed.close())
 

@@ -1,12 +1,12 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { ROUTES } from '../../src/http/routes.ts'
 import { compile } from '../../src/lib/json-schema.ts'
-import { type Answer, ApiBed } from './bed.ts'
+import { type Answer, ApiFixture } from './bed.ts'
 
-let bed: ApiBed
+let bed: ApiFixture
 
 beforeAll(async () => {
-  bed = await ApiBed.open()
+  bed = await ApiFixture.open()
 })
 afterAll(() => bed.close())
 

@@ -3,12 +3,12 @@ import { createServer } from 'node:net'
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { createNode } from '../../src/index.ts'
-import { ApiBed } from './bed.ts'
+import { ApiFixture } from './bed.ts'
 
-let bed: ApiBed
+let bed: ApiFixture
 
 beforeAll(async () => {
-  bed = await ApiBed.open()
+  bed = await ApiFixture.open()
 })
 afterAll(() => bed.close())
 
@@ -386,14 +386,14 @@ describe('opening and closing', () => {
   })
 
   test('the server listens on IPv6', async () => {
-    const six = await ApiBed.open({ http: '[::1]:0' })
+    const six = await ApiFixture.open({ http: '[::1]:0' })
     expect(six.url).toMatch(/^http:\/\/\[::1\]:\d+$/)
     expect((await six.request('GET', '/v1/status')).status).toBe(200)
     await six.close()
   })
 
   test('close() answers waiting requests, and ends although connections are kept alive', async () => {
-    const own = await ApiBed.open()
+    const own = await ApiFixture.open()
     await own.request('POST', '/v1/tasks', { id: 'h', name: 'hold' })
     // Wait until the request is in flight.
     const arrived = Promise.withResolvers<unknown>()

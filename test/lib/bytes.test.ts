@@ -136,7 +136,7 @@ describe('ByteWriter and ByteReader', () => {
       out.reset()
       out.rawUtf8(String(i).repeat(i % 50 === 0 ? 2000 : 10))
       const start = i % 3
-      made.push([copies.of(out.view(start)), out.take().slice(start)])
+      made.push([copies.copy(out.view(start)), out.take().slice(start)])
     }
     for (const [copy, expected] of made) expect(Buffer.compare(copy, expected)).toBe(0)
   })

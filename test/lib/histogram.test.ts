@@ -25,7 +25,7 @@ describe('Histogram', () => {
     histogram.record(0)
     histogram.record(1e300)
     expect(histogram.percentile(50)).toBeLessThan(0.001)
-    expect([0, 1, 2e300].map(value => histogram.countFrom(value))).toEqual([2, 1, 1])
+    expect([0, 1, 2e300].map(value => histogram.countAtLeast(value))).toEqual([2, 1, 1])
     expect(histogram.max).toBe(1e300)
   })
 })

@@ -5,7 +5,7 @@ import {
   GENERATED_ID_LENGTH,
   GROUP_IDS_MAX,
   IdGenerator,
-  idHeadOf,
+  idTimePrefix,
   rangePartOf,
 } from '../../src/lib/id-generator.ts'
 
@@ -43,7 +43,7 @@ function chiSquare(places: readonly number[]): number {
 describe('a generated ID', () => {
   test('keeps the whole time when that has more than nine digits', () => {
     const late = Date.UTC(2100, 0, 1)
-    expect(idsOf(1, () => late).next()).toMatch(new RegExp(`^${idHeadOf(late)}000_000`))
+    expect(idsOf(1, () => late).next()).toMatch(new RegExp(`^${idTimePrefix(late)}000_000`))
   })
 
   test('consists of time, counter, separator, group and caller', () => {
@@ -54,10 +54,10 @@ describe('a generated ID', () => {
     const caller = first.slice(-6)
     expect(caller).toMatch(/^[0-9a-z]{6}$/)
     expect([first, second, third, fourth]).toEqual([
-      `${idHeadOf(NOW)}000_000${caller}`,
-      `${idHeadOf(NOW)}001_001${caller}`,
-      `${idHeadOf(NOW)}002_001${caller}`,
-      `${idHeadOf(NOW)}003_002${caller}`,
+      `${idTimePrefix(NOW)}000_000${caller}`,
+      `${idTimePrefix(NOW)}001_001${caller}`,
+      `${idTimePrefix(NOW)}002_001${caller}`,
+      `${idTimePrefix(NOW)}003_002${caller}`,
     ])
     expect(first).toHaveLength(GENERATED_ID_LENGTH)
   })
@@ -192,32 +192,32 @@ describe('an ID generated for a locally owned range', () => {
   test('falls in an owned range, which consecutive IDs share for a limited time', () => {
     let now = NOW
     const ids = idsOf(6, () => now)
-    ids.setNear(isNear)
+    ids.setLocalPredicate(isNear)
     const made = Array.from({ length: 100 }, () => {
       ids.endTurn()
-      return ids.nextNear()
+      return ids.nextLocal()
     })
     expect(made.every(isNear)).toBe(true)
     const groups = [...Map.groupBy(made, id => id.slice(12)).values()]
     expect(groups.map(each => each.length)).toEqual([32, 32, 32, 4])
     now += 1000
-    expect(ids.nextNear().slice(12)).not.toBe(made.at(-1)?.slice(12))
+    expect(ids.nextLocal().slice(12)).not.toBe(made.at(-1)?.slice(12))
   })
 
   test('is unique and time-ordered among ordinary IDs', () => {
     const ids = idsOf(7)
-    ids.setNear(isNear)
-    const made = Array.from({ length: 1000 }, (_, i) => (i % 3 === 0 ? ids.nextNear() : ids.next()))
+    ids.setLocalPredicate(isNear)
+    const made = Array.from({ length: 1000 }, (_, i) => (i % 3 === 0 ? ids.nextLocal() : ids.next()))
     expect(new Set(made).size).toBe(made.length)
     expect([...made].sort()).toEqual(made)
   })
 
   test('is like any other if the owned ranges are unknown, or there are none', () => {
     const ids = idsOf(8)
-    expect(rangePartOf(ids.nextNear())).toBeGreaterThan(0)
-    ids.setNear(() => false)
-    expect(rangePartOf(ids.nextNear())).toBeGreaterThan(0)
-    ids.setNear(undefined)
-    expect(rangePartOf(ids.nextNear())).toBeGreaterThan(0)
+    expect(rangePartOf(ids.nextLocal())).toBeGreaterThan(0)
+    ids.setLocalPredicate(() => false)
+    expect(rangePartOf(ids.nextLocal())).toBeGreaterThan(0)
+    ids.setLocalPredicate(undefined)
+    expect(rangePartOf(ids.nextLocal())).toBeGreaterThan(0)
   })
 })

@@ -5,7 +5,7 @@
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { CorruptBytes, readable } from '../../src/lib/bytes.ts'
+import { CorruptBytes, tryDecode } from '../../src/lib/bytes.ts'
 import {
   ascii,
   bool,
@@ -18,9 +18,9 @@ import {
   f64,
   flags,
   hex,
-  isOne,
   type Layout,
   lenBytes,
+  lenientBool,
   list,
   mapped,
   oneOf,
@@ -118,7 +118,7 @@ test('mutated bytes are either rejected or the canonical encoding of a value', (
   let read = 0
   fc.assert(
     fc.property(cases, ([layout, bad]) => {
-      const found = readable(() => ({ value: decode(layout, bad) }))
+      const found = tryDecode(() => ({ value: decode(layout, bad) }))
       if (found === undefined) return
       read++
       expect([...encode(layout, found.value)]).toEqual([...bad])
@@ -156,7 +156,7 @@ test('a union variant is encoded as its index or its explicit tag', () => {
 
 test('decoding copies byte fields, except for rest', () => {
   const frame = Buffer.of(1, 1, 2, 2, 3)
-  const value = decode(struct({ a: bytes(1), b: lenBytes(1), ok: isOne, c: rest }), frame)
+  const value = decode(struct({ a: bytes(1), b: lenBytes(1), ok: lenientBool, c: rest }), frame)
   frame.fill(0)
   expect([[...value.a], [...value.b], value.ok, [...value.c]]).toEqual([[1], [2], false, [0]])
 })

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { mergePatched } from '../../src/lib/json.ts'
+import { applyMergePatch } from '../../src/lib/json.ts'
 
 /** The examples of RFC 7396, appendix A. */
 test.each([
@@ -23,11 +23,11 @@ test.each([
   [[1, 2], { a: 'b', c: null }, { a: 'b' }],
   [{}, { a: { bb: { ccc: null } } }, { a: { bb: {} } }],
 ])('%j patched with %j gives %j', (target, patch, result) => {
-  expect(mergePatched(target, patch)).toEqual(result)
+  expect(applyMergePatch(target, patch)).toEqual(result)
 })
 
 test('__proto__ is treated as an ordinary field', () => {
-  const merged = mergePatched({}, JSON.parse('{"__proto__":{"admin":true}}')) as { admin?: boolean }
+  const merged = applyMergePatch({}, JSON.parse('{"__proto__":{"admin":true}}')) as { admin?: boolean }
   expect(merged.admin).toBeUndefined()
   expect(JSON.stringify(merged)).toBe('{"__proto__":{"admin":true}}')
 })

@@ -36,10 +36,10 @@ test('the clock counts suspended time and ignores wall clock steps', () => {
     machine.run(100)
     expect(time.now() - from).toBeCloseTo(100)
     machine.sleep(9500)
-    expect(time.again() - from).toBeCloseTo(100)
+    expect(time.nowUnchecked() - from).toBeCloseTo(100)
     expect(Math.abs(time.now() - from - 9600)).toBeLessThanOrEqual(grainMs + 1)
     const before = time.now()
-    expect(time.again()).toBe(before)
+    expect(time.nowUnchecked()).toBe(before)
     machine.wallMs += 3_600_000
     expect(time.now()).toBe(before)
     machine.wallMs -= 7_200_000

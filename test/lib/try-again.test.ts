@@ -15,7 +15,7 @@ async function timed(begin: (clock: VirtualClock) => Promise<unknown>): Promise<
 }
 
 test('backoff doubles up to the maximum, and jitter subtracts up to half', () => {
-  const backoff = { firstMs: 100, mostMs: 500 }
+  const backoff = { firstMs: 100, maxMs: 500 }
   expect([0, 1, 2, 3, 5000].map(pauses => backoffMs(backoff, pauses))).toEqual([100, 200, 400, 500, 500])
   expect([0, 0.5].map(chance => backoffMs(backoff, 1, chance))).toEqual([100, 150])
 })
@@ -44,8 +44,8 @@ test('transient errors are retried until the timeout, and only the first is repo
     timed(clock =>
       tryAgain(clock, async () => (errors.length > 0 ? Promise.reject(new Error(errors.shift())) : 'done'), {
         ...{ pauseMs: 100, forMs: 200 },
-        mayPass: error => (error as Error).message !== 'fatal',
-        waits: ({ message }) => told.push(message),
+        isTransient: error => (error as Error).message !== 'fatal',
+        onFirstRetry: ({ message }) => told.push(message),
       }),
     )
   expect(await failing(['a', 'b'])).toEqual(['done', 200])
@@ -58,7 +58,7 @@ test('a long poll ends on a matching event or at its timeout, capped at 5 s', as
   const polled = (waitMs: number, news: string) =>
     timed(clock => {
       const polls = new LongPolls<string>(clock)
-      clock.setTimer(100, () => polls.tell(news))
+      clock.setTimer(100, () => polls.notify(news))
       return polls.wait(
         waitMs,
         each => each === 'mine',

@@ -1,12 +1,12 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { NonRetryableError } from '../../src/api/handlers/run-errors.ts'
 import type { RunView } from '../../src/model/task/views.ts'
-import { Bed } from './bed.ts'
+import { NodeFixture } from './bed.ts'
 
-let bed: Bed
+let bed: NodeFixture
 
 beforeEach(async () => {
-  bed = new Bed()
+  bed = new NodeFixture()
   bed.handle('fails', () => {
     throw new Error('no luck')
   })
@@ -108,7 +108,7 @@ describe('a failed attempt', () => {
   test('that was lost with its process restarts on a stable worker after other workers disconnect', async () => {
     // Another process has the handler. It disconnects at a different stage of the dispatch in each iteration.
     for (let ms = 0; ms < 1; ms += 0.1) {
-      const own = new Bed()
+      const own = new NodeFixture()
       await own.start()
       const entered: number[] = []
       const attach = (): { cut: () => void } =>
@@ -139,8 +139,8 @@ describe('a failed attempt', () => {
     const LOST = ['a', 'b', 'c']
 
     /** Crashes a node one second into three 10 s runs. The handler's concurrency is 3. */
-    async function lost(): Promise<Bed> {
-      const own = new Bed({}, { concurrency: 3 })
+    async function lost(): Promise<NodeFixture> {
+      const own = new NodeFixture({}, { concurrency: 3 })
       own.handle('work', run => (run.payload === undefined ? own.sleep(10_000) : undefined))
       await own.start()
       await own.done(own.node.schedule(LOST.map(id => ({ id, name: 'work' }))))

@@ -32,7 +32,7 @@ export const SHORT_SEGMENTS: Partial<EngineOptions> = {
 }
 
 /** One handler invocation. Times are in ms since BEGAN_AT. */
-export interface Entered {
+export interface HandlerInvocation {
   readonly task: string
   readonly name: string
   readonly attempt: number
@@ -52,10 +52,10 @@ const EVENTS = [
   'stopped',
 ] as const satisfies ReadonlyArray<EngineEvent['type']>
 
-export class Bed {
+export class NodeFixture {
   readonly clock = new VirtualClock({ wallMs: BEGAN_AT })
   readonly disk: SimulatedDisk
-  readonly entered: Entered[] = []
+  readonly entered: HandlerInvocation[] = []
   readonly events: EngineEvent[] = []
   node!: Node
   engine!: Engine

@@ -9,7 +9,14 @@ import {
   type Run,
   type Task,
 } from '../../src/index.ts'
-import { eventually, LoopbackNodes, listOf, liveOf, type Made, SECRET } from '../support/loopback-nodes.ts'
+import {
+  eventually,
+  type LoopbackNode,
+  LoopbackNodes,
+  listOf,
+  liveOf,
+  SECRET,
+} from '../support/loopback-nodes.ts'
 import { SharedMesh } from '../support/shared-mesh.ts'
 
 let all: LoopbackNodes
@@ -24,10 +31,10 @@ async function open(options: CreateClientOptions<Handlers>): Promise<Client> {
   return all.add(await createClient({ mesh: { secret: SECRET }, ...options })) as unknown as Client
 }
 
-const addressesOf = (nodes: readonly Made[]): string[] => nodes.map(({ address }) => address)
+const addressesOf = (nodes: readonly LoopbackNode[]): string[] => nodes.map(({ address }) => address)
 
 /** Returns the node that receives the client's calls. */
-async function gatewayOf(client: Client, nodes: readonly Made[]): Promise<Made> {
+async function gatewayOf(client: Client, nodes: readonly LoopbackNode[]): Promise<LoopbackNode> {
   const { store } = await client.status()
   for (const made of nodes) if ((await made.node.status()).store === store) return made
   throw new Error('the client is connected to none of them')
@@ -92,7 +99,7 @@ describe('a client of three nodes', () => {
     expect(new Set(await results)).toEqual(new Set(['client']))
     expect(await resultsOf(await schedule(client, 'after', 'there'))).toHaveLength(COUNT)
     const gateway = await gatewayOf(client, rest)
-    await mesh.all.stop(rest.find(made => made !== gateway) as Made)
+    await mesh.all.stop(rest.find(made => made !== gateway) as LoopbackNode)
     await eventually(() => told.length > 0, 'the client is told of who leaves')
   })
 })

@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { NonRetryableError } from '../../src/api/handlers/run-errors.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { BEGAN_AT, Bed, listed, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
-let bed: Bed
+let bed: NodeFixture
 let aborted: unknown[]
 
 describe.each([
@@ -11,7 +11,7 @@ describe.each([
   ['the index', SHORT_SEGMENTS],
 ])('on tasks in %s:', (_, options) => {
   beforeEach(async () => {
-    bed = new Bed(options)
+    bed = new NodeFixture(options)
     aborted = []
     bed.handle('quick', run => run.payload)
     bed.handle('long', async run => {
@@ -385,7 +385,10 @@ describe.each([
 })
 
 test('a triggered run that waits for queue capacity starts even if its task is then paused', async () => {
-  const bed = new Bed({ dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 3 } }, { concurrency: 1 })
+  const bed = new NodeFixture(
+    { dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 3 } },
+    { concurrency: 1 },
+  )
   bed.handle('work', () => bed.sleep(100))
   await bed.start()
   await bed.done(bed.node.schedule({ name: 'work', id: 'a', after: '1d' }))

@@ -1,10 +1,10 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import { Bed, listed } from './bed.ts'
+import { listed, NodeFixture } from './bed.ts'
 
-let bed: Bed
+let bed: NodeFixture
 
 beforeEach(async () => {
-  bed = new Bed()
+  bed = new NodeFixture()
   bed.handle('quick', run => run.payload)
   await bed.start()
 })
@@ -161,7 +161,7 @@ describe('with a full disk', () => {
 
   test('a power failure loses no acknowledged task', async () => {
     for (let i = 0; i < 20; i++) {
-      const filling = new Bed({}, { seed: `full ${i}` })
+      const filling = new NodeFixture({}, { seed: `full ${i}` })
       filling.handle('quick', run => run.payload)
       await filling.start()
       const acknowledged: string[] = []

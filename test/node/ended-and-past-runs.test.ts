@@ -5,16 +5,16 @@
 
 import { afterEach, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import type { PastRunsOptions } from '../../src/engine/store/history/options.ts'
-import { Bed, listed, SHORT_SEGMENTS } from './bed.ts'
+import type { RunHistoryOptions } from '../../src/engine/store/history/options.ts'
+import { listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
 const DAY = 86_400_000
 
-let bed: Bed
+let bed: NodeFixture
 
-async function start(past: Partial<PastRunsOptions> = {}): Promise<void> {
+async function start(past: Partial<RunHistoryOptions> = {}): Promise<void> {
   const { store = DEFAULT_OPTIONS.store } = SHORT_SEGMENTS
-  bed = new Bed({ store: { ...store, past: { ...(store.past as PastRunsOptions), ...past } } })
+  bed = new NodeFixture({ store: { ...store, past: { ...(store.past as RunHistoryOptions), ...past } } })
   bed.handle('echo', run => run.payload)
   bed.handle('fails', () => {
     throw new Error('no luck')

@@ -3,30 +3,30 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { channelPair } from '../../sim/channel.ts'
 import { definitionBytes, readFrame, scheduleBytes } from '../../sim/frames.ts'
-import { QUICK } from '../../sim/history.ts'
+import { DEFAULT_BEHAVIOR } from '../../sim/history.ts'
 import { SimulatedProcess } from '../../sim/process.ts'
 import { SeededRandom } from '../../sim/seeded-random.ts'
 import { Trace } from '../../sim/trace.ts'
 import type { LocalNode } from '../../src/api/local-node.ts'
-import { callerOf } from '../../src/model/task/derived-ids.ts'
+import { callerIdOfRun } from '../../src/model/task/derived-ids.ts'
 import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
 import type { Schedule } from '../../src/model/task/schedule/schedule.ts'
 import type { RunView, TaskView } from '../../src/model/task/views.ts'
-import { BEGAN_AT, Bed, listed, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
 const SPEC = {
   name: 'quick',
   policy: DEFAULT_POLICY,
   payload: undefined,
-  conduct: QUICK,
+  conduct: DEFAULT_BEHAVIOR,
   ...{ keyTtlMs: 0, ifAbsent: false, isGenerated: false },
 } as const
 
-let bed: Bed
+let bed: NodeFixture
 
 beforeEach(async () => {
   // Short segments move tasks to the index quickly.
-  bed = new Bed(SHORT_SEGMENTS)
+  bed = new NodeFixture(SHORT_SEGMENTS)
   bed.handle('quick', run => run.payload)
   bed.handle('slow', () => bed.sleep(60_000))
   await bed.start()
@@ -133,7 +133,7 @@ async function scheduledRaw(id: string, schedule: Schedule): Promise<string[]> {
     closed: none,
   })
   const spec = { ...SPEC, schedule, madeAtWall: bed.clock.now() }
-  ours.send(scheduleBytes([definitionBytes(id, spec, callerOf('raw'), 1)], 1, 0))
+  ours.send(scheduleBytes([definitionBytes(id, spec, callerIdOfRun('raw'), 1)], 1, 0))
   await bed.clock.advanceBy(100)
   ours.close()
   return said

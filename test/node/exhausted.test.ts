@@ -2,20 +2,20 @@
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { TaskOptions } from '../../src/api/types.ts'
-import { BEGAN_AT, Bed, listed, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
 const MINUTE = 60_000
 const HOUR = 60 * MINUTE
 const DAY = 24 * HOUR
 
-let bed = new Bed()
+let bed = new NodeFixture()
 
 afterEach(async () => {
   if (bed.isUp) await bed.stop()
 })
 
-async function started(): Promise<Bed> {
-  bed = new Bed(SHORT_SEGMENTS)
+async function started(): Promise<NodeFixture> {
+  bed = new NodeFixture(SHORT_SEGMENTS)
   await bed.start()
   bed.handle('work')
   return bed

@@ -2,13 +2,13 @@
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { Explanation } from '../../src/model/task/views.ts'
-import { BEGAN_AT, Bed, listed, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
 const MINUTE = 60_000
 const HOUR = 60 * MINUTE
 
 describe('explain', () => {
-  let bed: Bed
+  let bed: NodeFixture
 
   afterEach(() => bed.stop())
 
@@ -22,7 +22,7 @@ describe('explain', () => {
   }
 
   test('reports that a run waits for a handler, the previous run, a retry or a step', async () => {
-    bed = new Bed()
+    bed = new NodeFixture()
     bed.handle('slow', () => bed.sleep(90_000))
     bed.handle('fails', () => Promise.reject(new Error('no luck')))
     await bed.start()
@@ -47,7 +47,7 @@ describe('explain', () => {
   })
 
   test('lists the error of each attempt of a failed run', async () => {
-    bed = new Bed()
+    bed = new NodeFixture()
     let tries = 0
     bed.handle('fails', () => Promise.reject(new Error(`no luck ${++tries}`)))
     await bed.start()
@@ -63,7 +63,7 @@ describe('explain', () => {
   })
 
   test('reports future times as due, paused, ended or not in the schedule', async () => {
-    bed = new Bed()
+    bed = new NodeFixture()
     bed.handle('work')
     await bed.start()
     const { node } = bed
@@ -83,7 +83,7 @@ describe('explain', () => {
   })
 
   test('reports past times as run, missed, paused, skipped or never due', async () => {
-    bed = new Bed(SHORT_SEGMENTS)
+    bed = new NodeFixture(SHORT_SEGMENTS)
     bed.handle('work', run => {
       if (run.attempt < 3) throw new Error(`not yet ${run.attempt}`)
     })
@@ -125,7 +125,7 @@ describe('explain', () => {
   })
 
   test('gives the reason for each occurrence without a run, as do the history and events', async () => {
-    bed = new Bed(SHORT_SEGMENTS)
+    bed = new NodeFixture(SHORT_SEGMENTS)
     bed.handle('hangs', () => bed.sleep(HOUR))
     bed.handle('quick')
     await bed.start()
@@ -164,7 +164,7 @@ describe('explain', () => {
   })
 
   test('warns that a run may have executed twice after a crash', async () => {
-    bed = new Bed()
+    bed = new NodeFixture()
     bed.handle('slow', () => bed.sleep(5000))
     await bed.start()
     await bed.done(bed.node.schedule({ id: 'cut', name: 'slow' }))
@@ -179,7 +179,7 @@ describe('explain', () => {
   })
 
   test('reports a run that a shutdown interrupted', async () => {
-    bed = new Bed()
+    bed = new NodeFixture()
     bed.handle('slow', () => bed.sleep(5000))
     await bed.start()
     await bed.done(bed.node.schedule({ id: 'cut', name: 'slow' }))
@@ -195,7 +195,7 @@ describe('explain', () => {
   })
 
   test('reports daylight saving transitions', async () => {
-    bed = new Bed()
+    bed = new NodeFixture()
     bed.handle('work')
     await bed.start()
     await bed.done(bed.node.schedule({ id: 'night', name: 'work', cron: '30 2 * * *', tz: 'Europe/Paris' }))

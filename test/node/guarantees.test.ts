@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { BEGAN_AT, Bed, listed } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture } from './bed.ts'
 
-let bed: Bed
+let bed: NodeFixture
 
 beforeEach(async () => {
-  bed = new Bed()
+  bed = new NodeFixture()
   bed.handle('quick', run => run.payload)
   bed.handle('slow', async run => {
     await bed.sleep(1000)
@@ -21,7 +21,7 @@ const CRASH_OFFSETS = Array.from({ length: 60 }, (_, i) => -0.3 + i * 0.05)
 
 /** Simulates a power failure `offset` ms after a task is due, then restarts the node. */
 async function crashedAt(offset: number, guarantee: 'at-least-once' | 'at-most-once' | 'exactly-once') {
-  const crashing = new Bed({}, { seed: `crash at ${offset}` })
+  const crashing = new NodeFixture({}, { seed: `crash at ${offset}` })
   crashing.handle('quick', run => run.schedule({ name: 'child', after: '1h' }))
   await crashing.start()
   const at = crashing.clock.now() + 100
@@ -79,7 +79,7 @@ describe('at-most-once', () => {
 
   test('a claim is synced even with interval durability', async () => {
     const { store } = DEFAULT_OPTIONS
-    const lazy = new Bed({
+    const lazy = new NodeFixture({
       store: { ...store, journal: { ...store.journal, durability: 'interval', intervalMs: 60_000 } },
     })
     lazy.handle('quick', run => run.payload)

@@ -3,10 +3,10 @@
 import { afterEach, expect, test } from 'vitest'
 import type { HangingRun } from '../../src/model/task/hanging.ts'
 import { hangingReason, hangingTitle } from '../../src/model/task/hanging.ts'
-import { BEGAN_AT, Bed, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
 const MINUTE = 60_000
-let bed: Bed
+let bed: NodeFixture
 
 afterEach(() => bed.stop())
 
@@ -19,7 +19,7 @@ const textOf = (run: HangingRun, now = BEGAN_AT + bed.now): string =>
   `${hangingTitle(run, now, clock)}; ${hangingReason(run, now, clock)}`
 
 test('a hanging run is reported with the runs that it blocks until it is cancelled', async () => {
-  bed = new Bed()
+  bed = new NodeFixture()
   let hangs = false
   bed.handle('backup', run =>
     hangs ? new Promise(end => run.signal.addEventListener('abort', end)) : bed.sleep(40_000),
@@ -45,7 +45,7 @@ test('a hanging run is reported with the runs that it blocks until it is cancell
 })
 
 test('runs of normal duration and first runs that block nothing are not reported as hanging', async () => {
-  bed = new Bed()
+  bed = new NodeFixture()
   bed.handle('long', () => bed.sleep(30 * MINUTE))
   await bed.start()
   await bed.done(bed.node.schedule({ id: 'hourly', name: 'long', every: '1h', overlap: 'skip' }))
@@ -57,7 +57,7 @@ test('runs of normal duration and first runs that block nothing are not reported
 })
 
 test('hanging runs are grouped by handler, and a first run is reported if it blocks occurrences', async () => {
-  bed = new Bed()
+  bed = new NodeFixture()
   let hangs = false
   bed.handle('fetch', () => (hangs ? new Promise(() => undefined) : bed.sleep(100)))
   await bed.start()
@@ -78,7 +78,7 @@ test('hanging runs are grouped by handler, and a first run is reported if it blo
 })
 
 test('a task keeps its last success time even without run history', async () => {
-  bed = new Bed(SHORT_SEGMENTS)
+  bed = new NodeFixture(SHORT_SEGMENTS)
   let hangs = false
   bed.handle('backup', () => (hangs ? new Promise(() => undefined) : bed.sleep(10_000)))
   await bed.start()

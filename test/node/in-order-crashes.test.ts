@@ -6,7 +6,7 @@
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../sim/seeded-random.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { BEGAN_AT, Bed, listed, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
 const SEEDS = 25
 const STEPS = 60
@@ -47,7 +47,7 @@ class Judge {
 async function play(seed: number): Promise<Judge> {
   const random = new SeededRandom(`order ${seed}`)
   const below = (bound: number): number => Math.floor(random.float() * bound)
-  const bed = new Bed(SMALL, { seed: `order ${seed}` })
+  const bed = new NodeFixture(SMALL, { seed: `order ${seed}` })
   const judge = new Judge()
   bed.handle('sync', async ({ taskId, payload, attempt }) => {
     const { ms, fails } = payload as Payload

@@ -2,13 +2,13 @@
 
 import { expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { Bed, SHORT_SEGMENTS } from './bed.ts'
+import { NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
 const TASK = { name: 'sync', tenant: 'acme', inOrder: true } as const
 
 /** Starts a node whose handler sleeps for the number of ms in the payload. */
-async function started(...options: ConstructorParameters<typeof Bed>): Promise<Bed> {
-  const bed = new Bed(...options)
+async function started(...options: ConstructorParameters<typeof NodeFixture>): Promise<NodeFixture> {
+  const bed = new NodeFixture(...options)
   bed.handle('sync', ({ payload }) => bed.sleep(Number(payload ?? 0)))
   await bed.start()
   return bed
@@ -70,7 +70,7 @@ test.each([
 })
 
 test('a manual retry waits for a task in retry backoff, even across a restart', async () => {
-  const bed = new Bed()
+  const bed = new NodeFixture()
   const told: string[] = []
   bed.handle('sync', ({ payload, attempt }) => {
     told.push(`${payload}${attempt}`)
@@ -107,7 +107,7 @@ test('setting the clock back during downtime does not block new inOrder tasks', 
 
 test('inOrder tasks in a long sleep are evicted from memory to make room for other tasks', async () => {
   const dueLoader = { ...DEFAULT_OPTIONS.dueLoader, loadedMax: 20, pageMax: 3 }
-  const bed = new Bed({ ...SHORT_SEGMENTS, dueLoader })
+  const bed = new NodeFixture({ ...SHORT_SEGMENTS, dueLoader })
   bed.handle('sync', run => run.sleep('3h'))
   bed.handle('other')
   await bed.start()
@@ -125,7 +125,7 @@ test('inOrder tasks in a long sleep are evicted from memory to make room for oth
 })
 
 test('the per-tenant waiting limit counts tasks in the inOrder queue', async () => {
-  const bed = new Bed()
+  const bed = new NodeFixture()
   await bed.start()
   bed.node.handle('sync', () => bed.sleep(10_000), { limit: { waiting: 3, per: 'tenant' } })
   await bed.clock.advanceBy(10)

@@ -6,11 +6,11 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { createNode, type Run } from '../../src/index.ts'
 import {
   eventually,
+  type LoopbackNode,
+  type LoopbackNodeOptions,
   LoopbackNodes,
   liveOf,
-  type Made,
   SECRET,
-  type Wanted,
 } from '../support/loopback-nodes.ts'
 
 let all: LoopbackNodes
@@ -21,7 +21,7 @@ beforeEach(async () => {
 
 afterEach(() => all.close())
 
-const start = (wanted: Wanted): Promise<Made> => all.start(wanted)
+const start = (wanted: LoopbackNodeOptions): Promise<LoopbackNode> => all.start(wanted)
 
 describe('a new node', () => {
   test('with a wrong secret is rejected, and both sides report the reason', async () => {

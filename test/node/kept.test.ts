@@ -1,13 +1,13 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { LocalNode } from '../../src/api/local-node.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { Bed, listed, SHORT_SEGMENTS } from './bed.ts'
+import { listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
-let bed: Bed
+let bed: NodeFixture
 
 async function startWith(history: Partial<typeof DEFAULT_OPTIONS.store.history> = {}): Promise<void> {
   const { store } = DEFAULT_OPTIONS
-  bed = new Bed({ store: { ...store, ranges: 4, history: { ...store.history, ...history } } })
+  bed = new NodeFixture({ store: { ...store, ranges: 4, history: { ...store.history, ...history } } })
   bed.handle('quick', run => run.payload)
   bed.handle('fails', run => {
     throw new Error(`no luck with ${run.taskId}`)
@@ -218,7 +218,7 @@ describe('retention', () => {
 
 test('a failed run in the index can be retried even if its task is evicted during the read', async () => {
   await bed.stop()
-  bed = new Bed(SHORT_SEGMENTS)
+  bed = new NodeFixture(SHORT_SEGMENTS)
   let fails = true
   bed.handle('fails', () => {
     if (fails) throw new Error('no luck')

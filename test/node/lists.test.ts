@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, test } from 'vitest'
-import { Bed, listed, SHORT_SEGMENTS } from './bed.ts'
+import { listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
 /** Tests the states and last-run summaries in task lists. */
 
-let bed: Bed
+let bed: NodeFixture
 afterEach(() => bed.stop())
 
 const ids = async (filter: Parameters<typeof bed.node.tasks>[0]): Promise<string[]> =>
@@ -14,7 +14,7 @@ describe.each([
   ['the index', SHORT_SEGMENTS],
 ])('listing tasks in %s:', (_, options) => {
   test('a task is running only while its handler executes, and scheduled while queued or retrying', async () => {
-    bed = new Bed(options, { concurrency: 2 })
+    bed = new NodeFixture(options, { concurrency: 2 })
     bed.handle('long', () => bed.sleep(60_000))
     bed.handle('fails', () => {
       throw new Error('no luck')
@@ -45,7 +45,7 @@ describe.each([
 
   test('a recurring task shows its last outcome and its consecutive failures', async () => {
     let isBroken = false
-    bed = new Bed(options)
+    bed = new NodeFixture(options)
     bed.handle('report', () => {
       if (isBroken) throw new Error('no luck')
     })

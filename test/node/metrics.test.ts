@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
-import { HANDLERS_MAX, OTHER } from '../../src/engine/events/events.ts'
+import { HANDLERS_MAX, OTHER_HANDLERS_LABEL } from '../../src/engine/events/events.ts'
 import type { Buckets } from '../../src/lib/histogram.ts'
-import { Bed } from './bed.ts'
+import { NodeFixture } from './bed.ts'
 
 /** The value of each sample by its labels. */
-function samplesOf(bed: Bed, name: string): Record<string, number | Buckets> {
+function samplesOf(bed: NodeFixture, name: string): Record<string, number | Buckets> {
   const metric = bed.engine.metrics().find(each => each.name === name)
   expect(metric, name).toBeDefined()
   return Object.fromEntries(
@@ -13,7 +13,7 @@ function samplesOf(bed: Bed, name: string): Record<string, number | Buckets> {
 }
 
 test('runs are counted by handler and outcome, and retries are counted separately', async () => {
-  const bed = new Bed()
+  const bed = new NodeFixture()
   bed.handle('good')
   bed.handle('bad', () => {
     throw new Error('no')
@@ -36,7 +36,7 @@ test('runs are counted by handler and outcome, and retries are counted separatel
 })
 
 test('scheduling lag is measured from the scheduled time to the first attempt', async () => {
-  const bed = new Bed()
+  const bed = new NodeFixture()
   bed.handle('work')
   await bed.start()
   await bed.done(bed.node.schedule({ name: 'work', at: bed.clock.now() - 3000 }))
@@ -47,18 +47,18 @@ test('scheduling lag is measured from the scheduled time to the first attempt', 
 })
 
 test('waiting runs are reported per handler, and handlers beyond the limit share one label', async () => {
-  const bed = new Bed()
+  const bed = new NodeFixture()
   await bed.start()
   const names = Array.from({ length: HANDLERS_MAX + 5 }, (_, i) => `nobody-${i}`)
   await bed.done(bed.node.schedule(names.map(name => ({ name }))))
   await bed.clock.advanceBy(100)
   const waiting = samplesOf(bed, 'carillon_waiting_runs')
   expect(Object.keys(waiting)).toHaveLength(HANDLERS_MAX + 1)
-  expect(waiting[OTHER]).toBe(5)
+  expect(waiting[OTHER_HANDLERS_LABEL]).toBe(5)
 })
 
 test('a commit is timed', async () => {
-  const bed = new Bed()
+  const bed = new NodeFixture()
   await bed.start()
   await bed.done(bed.node.schedule({ name: 'work', after: '1h' }))
   const { '': commits } = samplesOf(bed, 'carillon_commit_seconds') as { '': Buckets }
@@ -67,14 +67,14 @@ test('a commit is timed', async () => {
 })
 
 test('a closing node reports why it is not ready', async () => {
-  const bed = new Bed()
+  const bed = new NodeFixture()
   bed.handle('slow', () => new Promise(() => undefined))
   await bed.start()
-  expect(bed.engine.missing).toBeUndefined()
+  expect(bed.engine.notReadyReason).toBeUndefined()
   await bed.done(bed.node.schedule({ name: 'slow' }))
   await bed.clock.advanceBy(10)
   const closed = bed.node.close({ graceMs: 500 })
   await bed.clock.advanceBy(100)
-  expect(bed.engine.missing).toContain('shutting down')
+  expect(bed.engine.notReadyReason).toContain('shutting down')
   await bed.done(closed)
 })

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { BEGAN_AT, Bed, listed } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture } from './bed.ts'
 
 test('the history lists the occurrence that catches up as completed only, also after a restart', async () => {
-  const bed = new Bed()
+  const bed = new NodeFixture()
   bed.handle('tick')
   await bed.start()
   await bed.done(bed.node.schedule({ id: 'a', name: 'tick', cron: '* * * * *' }))

@@ -5,20 +5,20 @@
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { TaskOptions } from '../../src/api/types.ts'
-import { Bed, SHORT_SEGMENTS } from './bed.ts'
+import { NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
 const SECOND = 1000
 const MINUTE = 60 * SECOND
 const HOUR = 60 * MINUTE
 
-let bed = new Bed()
+let bed = new NodeFixture()
 
 afterEach(async () => {
   if (bed.isUp) await bed.stop()
 })
 
-async function started(options: ConstructorParameters<typeof Bed>[0] = {}): Promise<Bed> {
-  bed = new Bed(options)
+async function started(options: ConstructorParameters<typeof NodeFixture>[0] = {}): Promise<NodeFixture> {
+  bed = new NodeFixture(options)
   await bed.start()
   return bed
 }

@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { SeededRandom } from '../../sim/seeded-random.ts'
-import type { EndAnswer, FetchedRun } from '../../src/api/contracts/workers.ts'
+import type { EndResponse, FetchedRun } from '../../src/api/contracts/workers.ts'
 import { createNode, type Node } from '../../src/index.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 import type { Order } from '../support/obedient.ts'
@@ -103,7 +103,7 @@ async function fetchAll(worker: string, random: SeededRandom, forgotten: Forgott
     const late = forgotten.filter(isOver).map(({ run }) => run)
     const ends = [...kept, ...late].map(({ lease }) => ({ lease, result: 'fetched' }))
     if (ends.length === 0) continue
-    const answer = (await call('end', { runs: ends })) as EndAnswer
+    const answer = (await call('end', { runs: ends })) as EndResponse
     refused.push(...answer.refused.map(({ code }) => code))
     forgotten.splice(0, late.length)
   }

@@ -4,15 +4,15 @@
  */
 
 import { describe, expect, test } from 'vitest'
-import { BEGAN_AT, Bed } from './bed.ts'
+import { BEGAN_AT, NodeFixture } from './bed.ts'
 
 /** Returns the scheduled times that ran. They are sorted because recovered runs interleave with newly due runs. */
-const instantsOf = (bed: Bed): number[] =>
+const instantsOf = (bed: NodeFixture): number[] =>
   [...new Set(bed.entered.map(each => each.scheduledAt))].sort((a, b) => a - b)
 
 describe('an occurrence that waits for a worker', () => {
   test('is not lost in a crash after an earlier occurrence has finished', async () => {
-    const bed = new Bed({}, { concurrency: 1 })
+    const bed = new NodeFixture({}, { concurrency: 1 })
     let ms = 3500
     bed.handle('slow', () => bed.sleep(ms))
     await bed.start()
@@ -28,7 +28,7 @@ describe('an occurrence that waits for a worker', () => {
   })
 
   test('is not lost in a crash after its task was paused', async () => {
-    const bed = new Bed()
+    const bed = new NodeFixture()
     await bed.start()
     await bed.done(bed.node.schedule({ id: 't', name: 'later', every: '1m' }))
     await bed.until(60_100)
@@ -42,7 +42,7 @@ describe('an occurrence that waits for a worker', () => {
   })
 
   test('is not lost in a crash after its task was triggered', async () => {
-    const bed = new Bed()
+    const bed = new NodeFixture()
     await bed.start()
     await bed.done(bed.node.schedule({ id: 't', name: 'later', at: BEGAN_AT + 1000 }))
     await bed.until(2000)
@@ -57,7 +57,7 @@ describe('an occurrence that waits for a worker', () => {
 })
 
 test('a task that is rescheduled to an earlier time while its run waits is not lost in a crash', async () => {
-  const bed = new Bed()
+  const bed = new NodeFixture()
   await bed.start()
   await bed.done(bed.node.schedule({ id: 't', name: 'later', at: BEGAN_AT + 1000 }))
   await bed.until(2000)

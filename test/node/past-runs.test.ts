@@ -7,12 +7,12 @@ import { join } from 'node:path'
 import { afterEach, describe, expect, onTestFinished, test } from 'vitest'
 import { createNode, type Run } from '../../src/index.ts'
 import type { RunView } from '../../src/model/task/views.ts'
-import { Bed, listed, SHORT_SEGMENTS } from './bed.ts'
+import { listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
 const HOUR = 3_600_000
 
 describe('the run history', () => {
-  let bed: Bed
+  let bed: NodeFixture
 
   afterEach(() => bed.stop())
 
@@ -21,7 +21,7 @@ describe('the run history', () => {
   }
 
   test('records the times, worker and outcome of each run', async () => {
-    bed = new Bed(SHORT_SEGMENTS)
+    bed = new NodeFixture(SHORT_SEGMENTS)
     bed.handle('mail', run => {
       run.log('to', run.payload)
       if (run.payload === 'eve') throw new Error('no such address')
@@ -71,7 +71,7 @@ describe('the run history', () => {
   })
 
   test('keeps runs and logs for days, even across a crash', async () => {
-    bed = new Bed()
+    bed = new NodeFixture()
     bed.handle('mail', run => run.log('sent to', run.payload))
     await bed.start()
     const { id } = await bed.done(bed.node.schedule({ name: 'mail', payload: 'ann' }))
@@ -89,7 +89,7 @@ describe('the run history', () => {
   })
 
   test('paginates without duplicates while more runs finish', async () => {
-    bed = new Bed(SHORT_SEGMENTS)
+    bed = new NodeFixture(SHORT_SEGMENTS)
     bed.handle('work')
     await bed.start()
     const tasks = Array.from({ length: 1300 }, (_, i) => ({ name: 'work', id: `t${i}` }))
@@ -108,7 +108,7 @@ describe('the run history', () => {
   })
 
   test('samples a busy handler but keeps exact counts', async () => {
-    bed = new Bed()
+    bed = new NodeFixture()
     bed.handle('work')
     await bed.start()
     for (let i = 0; i < 12; i++)
@@ -120,7 +120,7 @@ describe('the run history', () => {
   })
 
   test('honours the keep option of a task', async () => {
-    bed = new Bed(SHORT_SEGMENTS)
+    bed = new NodeFixture(SHORT_SEGMENTS)
     bed.handle('work')
     await bed.start()
     await bed.done(bed.node.schedule({ id: 'few', name: 'work', every: '1m', max: 9, keep: { runs: 3 } }))
@@ -135,7 +135,7 @@ describe('the run history', () => {
   })
 
   test('records missed occurrences with the reason', async () => {
-    bed = new Bed()
+    bed = new NodeFixture()
     bed.handle('work')
     await bed.start()
     await bed.done(bed.node.schedule({ id: 'hourly', name: 'work', every: '1h', misfire: 'skip' }))
@@ -148,7 +148,7 @@ describe('the run history', () => {
   })
 
   test('rejects invalid filters', async () => {
-    bed = new Bed()
+    bed = new NodeFixture()
     await bed.start()
     expect(() => bed.node.runs({ stat: 'failed' } as object)).toThrow('state')
     expect(() => bed.node.runs({ since: 'last week' })).toThrow("like '24h'")

@@ -2,19 +2,19 @@
 
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
-import { type Belonging, Readiness } from '../../src/engine/mesh/readiness.ts'
-import { MeshBed } from '../engine/mesh/bed.ts'
+import { type MembershipStatus, Readiness } from '../../src/engine/mesh/readiness.ts'
+import { MeshFixture } from '../engine/mesh/bed.ts'
 
 const JOIN = ['a:1', 'b:1']
 const SHUT_OUT_MS = 10_000
 
-function made(membership: Partial<Belonging>, served: (range: number) => boolean = () => true) {
+function made(membership: Partial<MembershipStatus>, served: (range: number) => boolean = () => true) {
   const clock = new VirtualClock()
-  const known: Belonging = {
+  const known: MembershipStatus = {
     isAdmitted: false,
     meshId: undefined,
     quorum: Number.POSITIVE_INFINITY,
-    founding: undefined,
+    bootstrapProgress: undefined,
     view: { stores: [] },
     ...membership,
   }
@@ -35,10 +35,10 @@ function made(membership: Partial<Belonging>, served: (range: number) => boolean
 const store = (node: string, state: string) => ({ node, state, addresses: [`${node}:1`] })
 
 test('readiness reports the expected node count and the reason for each failed address', () => {
-  const { readiness } = made({ founding: { expect: 3, here: 1 } })
+  const { readiness } = made({ bootstrapProgress: { expect: 3, here: 1 } })
   readiness.dialFailed('a:1', 'refused')
   readiness.dialFailed('b:1', 'rejected')
-  readiness.refused('SECRET_DIFFERS', 'b:1 did not let this node in: the secrets differ', true)
+  readiness.recordRejection('SECRET_DIFFERS', 'b:1 did not let this node in: the secrets differ', true)
   expect(readiness.missing).toBe(
     'waiting to bootstrap the mesh: 1 of 3 expected nodes is connected; a:1: connection refused; b:1 did not let this node in: the secrets differ',
   )
@@ -64,11 +64,11 @@ test.each([
 
 test('stop() resolves pending waits and leaves no timer', async () => {
   const { clock, readiness } = made({})
-  const answers = [readiness.when(10_000), readiness.when(10_000)]
+  const answers = [readiness.waitUntilReady(10_000), readiness.waitUntilReady(10_000)]
   await clock.advanceBy(110)
   readiness.stop()
   // No time passes.
-  for (const answer of [...answers, readiness.when(10_000)])
+  for (const answer of [...answers, readiness.waitUntilReady(10_000)])
     expect(await answer).toMatchObject({ ready: false })
   expect(clock.pending).toBe(0)
 })
@@ -85,7 +85,7 @@ test('calls wait up to 10 s for all ranges to have owners, but only at startup',
     let served = 12
     const { clock, readiness } = made(member, range => range < served)
     const asked = async (): Promise<string | null> => {
-      const answer = readiness.when(0)
+      const answer = readiness.waitUntilReady(0)
       await clock.advanceBy(1)
       return (await answer).missing
     }
@@ -103,11 +103,11 @@ test('calls wait up to 10 s for all ranges to have owners, but only at startup',
 test('a node counts as shut out only after all join addresses have rejected it for 10 s', async () => {
   const { clock, readiness } = made({})
   const asked = async (): Promise<boolean> => {
-    const answer = readiness.when(0)
+    const answer = readiness.waitUntilReady(0)
     await clock.advanceBy(1)
     return (await answer).isShutOut
   }
-  readiness.refused('SECRET_DIFFERS', 'they differ', true)
+  readiness.recordRejection('SECRET_DIFFERS', 'they differ', true)
   readiness.dialFailed('a:1', 'rejected')
   readiness.dialFailed('b:1', 'refused')
   await clock.advanceBy(2 * SHUT_OUT_MS)
@@ -121,7 +121,7 @@ test('a node counts as shut out only after all join addresses have rejected it f
 })
 
 test('calls on the first node wait for the other nodes, even if they start much later', async () => {
-  const bed = new MeshBed(3, { routed: true })
+  const bed = new MeshFixture(3, { routed: true })
   bed.handle('work', () => 'done')
   const join = bed.nodes.map(({ host }) => host.address)
   const [first, ...others] = bed.nodes

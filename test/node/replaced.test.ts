@@ -3,19 +3,19 @@
 import { afterEach, describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../sim/seeded-random.ts'
 import type { TaskOptions } from '../../src/api/types.ts'
-import { BEGAN_AT, Bed, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
 const MINUTE = 60_000
 const HOUR = 60 * MINUTE
 
-let bed = new Bed()
+let bed = new NodeFixture()
 
 afterEach(async () => {
   if (bed.isUp) await bed.stop()
 })
 
-async function started(options: ConstructorParameters<typeof Bed>[0] = {}): Promise<Bed> {
-  bed = new Bed(options)
+async function started(options: ConstructorParameters<typeof NodeFixture>[0] = {}): Promise<NodeFixture> {
+  bed = new NodeFixture(options)
   await bed.start()
   return bed
 }

@@ -1,12 +1,12 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { LocalNode } from '../../src/api/local-node.ts'
 import type { Task } from '../../src/api/types.ts'
-import { Bed, listed } from './bed.ts'
+import { listed, NodeFixture } from './bed.ts'
 
-let bed: Bed
+let bed: NodeFixture
 
 beforeEach(async () => {
-  bed = new Bed()
+  bed = new NodeFixture()
   bed.handle('quick', run => run.payload)
   await bed.start()
 })
@@ -199,7 +199,7 @@ describe('follow-up tasks', () => {
   test('survive a crash if and only if the completion does', async () => {
     const seen = new Set<number>()
     for (const seed of Array.from({ length: 30 }, (_, i) => `follow-up ${i}`)) {
-      const crashing = new Bed({}, { seed })
+      const crashing = new NodeFixture({}, { seed })
       crashing.handle('parent', run => run.schedule({ name: 'child', after: '1h' }))
       await crashing.start()
       await crashing.done(crashing.node.schedule({ id: 'p', name: 'parent', after: 1000, retry: false }))

@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { TaskOptions } from '../../src/model/task/options/options.ts'
-import { BEGAN_AT, Bed } from './bed.ts'
+import { BEGAN_AT, NodeFixture } from './bed.ts'
 
-let bed: Bed
+let bed: NodeFixture
 
 beforeEach(async () => {
-  bed = new Bed()
+  bed = new NodeFixture()
   bed.handle('quick')
   bed.handle('long', async run => {
     await bed.sleep(2500)

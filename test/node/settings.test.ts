@@ -3,12 +3,12 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { LocalNode } from '../../src/api/local-node.ts'
 import type { SettingEntries, SharedSettings } from '../../src/api/settings.ts'
-import { Bed, listed, SHORT_SEGMENTS } from './bed.ts'
+import { listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
 
-let bed: Bed
+let bed: NodeFixture
 
 beforeEach(async () => {
-  bed = new Bed(SHORT_SEGMENTS)
+  bed = new NodeFixture(SHORT_SEGMENTS)
   await bed.start()
 })
 

@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
-import { MeshRejection, TOLD_MS } from '../../src/engine/mesh/readiness.ts'
+import { MeshRejection, REJECTION_TTL_MS } from '../../src/engine/mesh/readiness.ts'
 
 function made(others: readonly string[]) {
   const clock = new VirtualClock()
@@ -16,7 +16,7 @@ function made(others: readonly string[]) {
 }
 
 const refuse = (meshRejection: MeshRejection, node: string, code = 'SECRET_DIFFERS'): void =>
-  meshRejection.refused(code, `${node} did not let this node in`, true, node)
+  meshRejection.recordRejection(code, `${node} did not let this node in`, true, node)
 
 test.each([
   { what: 'started again, and refused by both others', met: [], here: [], by: ['a', 'b'], out: true },
@@ -52,7 +52,7 @@ test('exclusion ends when rejections stop or a peer connects, and a version mism
   expect(rejection.asMember).toBeUndefined()
   refuse(rejection, 'a', 'OTHER_MESH')
   expect(rejection.asMember).toBe('a did not let this node in')
-  await clock.advanceBy(TOLD_MS + 1)
+  await clock.advanceBy(REJECTION_TTL_MS + 1)
   expect(rejection.asMember).toBeUndefined()
   refuse(rejection, 'a')
   rejection.connected('a')

@@ -1,15 +1,15 @@
 import { describe, expect, test } from 'vitest'
-import { storesToForget } from '../../src/engine/mesh/drain.ts'
+import { membersToForget } from '../../src/engine/mesh/drain.ts'
 import { Placement } from '../../src/engine/mesh/ranges/placement/placement.ts'
-import { type KnownRange, ringView, shortages } from '../../src/engine/mesh/status.ts'
-import type { MemberState, MemberView, StoreId, ViewStore } from '../../src/protocols/membership/view.ts'
+import { countUnderReplicated, type KnownRange, ringView } from '../../src/engine/mesh/status.ts'
+import type { MemberState, MemberView, StoreId, ViewMember } from '../../src/protocols/membership/view.ts'
 
 const RANGES = 64
 
 /** Builds a membership view. The key `a` is a member of node a, and `a2` is a second member of that node. */
 function viewOf(states: Readonly<Record<string, MemberState>>, replicas = 3): MemberView {
   const stores = Object.entries(states).map(
-    ([name, state]): ViewStore => ({
+    ([name, state]): ViewMember => ({
       store: name.padEnd(32, '0') as StoreId,
       node: `node-of-${name[0]}`,
       boot: 1,
@@ -98,18 +98,18 @@ test.each<[string, Readonly<Record<string, MemberState>>, number, number]>([
 ])(
   'shortages counts the ranges below the replica count and below quorum: %s',
   (_, states, belowReplicas, belowQuorum) => {
-    expect(shortages(partsOf(viewOf(states)))).toEqual({ belowReplicas, belowQuorum })
+    expect(countUnderReplicated(partsOf(viewOf(states)))).toEqual({ belowReplicas, belowQuorum })
   },
 )
 
 test('a replica that is still syncing counts for the quorum but not for the replica count', () => {
   const parts = partsOf(viewOf({ a: 'live', b: 'live', c: 'live' }), [id('c')])
-  expect(shortages(parts)).toEqual({ belowReplicas: RANGES, belowQuorum: 0 })
+  expect(countUnderReplicated(parts)).toEqual({ belowReplicas: RANGES, belowQuorum: 0 })
 })
 
 describe('storesToForget', () => {
   const { stores } = viewOf({ a1111111: 'live', a2222222: 'away', b1111111: 'live', c1111111: 'gone' })
-  const named = (who: string): string[] => storesToForget(stores, who).map(({ store }) => store)
+  const named = (who: string): string[] => membersToForget(stores, who).map(({ store }) => store)
 
   test.each([
     [id('c1111111'), ['c1111111']],
@@ -133,6 +133,6 @@ describe('storesToForget', () => {
 
   test('rejects a suffix that matches two nodes', () => {
     const twins = stores.map(each => ({ ...each, node: `${each.store.slice(0, 2)}-same-end` }))
-    expect(() => storesToForget(twins, 'same-end')).toThrow('more than one node')
+    expect(() => membersToForget(twins, 'same-end')).toThrow('more than one node')
   })
 })

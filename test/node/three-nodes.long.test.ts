@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest'
-import { eventually, listOf, liveOf, type Made, ownedOf } from '../support/loopback-nodes.ts'
+import { eventually, type LoopbackNode, listOf, liveOf, ownedOf } from '../support/loopback-nodes.ts'
 import { SharedMesh } from '../support/shared-mesh.ts'
 
 describe('three nodes over real connections', () => {
   const mesh = new SharedMesh()
 
-  const ranOf = (those: readonly Made[], prefix: string): string[] =>
+  const ranOf = (those: readonly LoopbackNode[], prefix: string): string[] =>
     those.flatMap(({ ran }) => ran.filter(id => id.startsWith(prefix))).toSorted()
 
   test('share the tasks and run each once on its owner', async () => {

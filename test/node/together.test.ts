@@ -1,12 +1,12 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import { BEGAN_AT, Bed, listed } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture } from './bed.ts'
 
 /** Tests interactions between pairs of features. */
 
-let bed: Bed
+let bed: NodeFixture
 
 beforeEach(async () => {
-  bed = new Bed()
+  bed = new NodeFixture()
   bed.handle('quick', run => run.payload)
   bed.handle('long', () => bed.sleep(5000))
   bed.handle('fails', () => Promise.reject(new Error('no luck')))

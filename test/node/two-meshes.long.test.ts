@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { freePort } from '../support/free-port.ts'
-import { eventually, LoopbackNodes, liveOf, type Made } from '../support/loopback-nodes.ts'
+import { eventually, type LoopbackNode, LoopbackNodes, liveOf } from '../support/loopback-nodes.ts'
 
 let all: LoopbackNodes
 let doors: CountingDoor[]
@@ -36,7 +36,7 @@ test('two meshes with different secrets stay separate when they list each other 
     all.start({ ...other, name: 'b1', address: b1, to: [b2] }),
     all.start({ ...other, name: 'b2', address: b2, to: [b1, toA1.address] }),
   ])
-  const [one, two, three, four] = nodes as [Made, Made, Made, Made]
+  const [one, two, three, four] = nodes as [LoopbackNode, LoopbackNode, LoopbackNode, LoopbackNode]
   for (const made of nodes) await eventually(async () => (await liveOf(made)) === 2, 'two live nodes')
 
   const [left, right] = await Promise.all([storesOf(one), storesOf(three)])
@@ -66,7 +66,7 @@ test('two meshes with different secrets stay separate when they list each other 
   expect([await storesOf(one), await storesOf(three)]).toEqual([left, right])
 })
 
-async function storesOf({ node }: Made): Promise<string[]> {
+async function storesOf({ node }: LoopbackNode): Promise<string[]> {
   const { mesh } = await node.status()
   return (mesh?.stores ?? []).map(({ store }) => store).toSorted()
 }

@@ -2,12 +2,12 @@
 
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { MeshEvent, WatchFilter } from '../../src/api/types.ts'
-import { Bed } from './bed.ts'
+import { NodeFixture } from './bed.ts'
 
-let bed: Bed
+let bed: NodeFixture
 
 beforeEach(async () => {
-  bed = new Bed()
+  bed = new NodeFixture()
   bed.handle('mail', run => run.payload)
   bed.handle('fail', () => {
     throw Object.assign(new Error('no such host'), { code: 'ENOTFOUND' })

@@ -6,8 +6,8 @@
 import { describe, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
 import type { TaskOptions } from '../../src/model/task/options/options.ts'
-import { judge, offsetReader, walk } from '../model/task/minute-stepper.ts'
-import { BEGAN_AT, Bed } from '../node/bed.ts'
+import { expectedOccurrences, offsetReader, walk } from '../model/task/minute-stepper.ts'
+import { BEGAN_AT, NodeFixture } from '../node/bed.ts'
 
 const HOUR_MS = 3_600_000
 const DAY_MS = 24 * HOUR_MS
@@ -67,7 +67,7 @@ describe('a simulated day', () => {
     ['over the index', OVER_INDEX],
   ]
   test.each(oneDay)('%s: every occurrence fires once and on time', async (_, options) => {
-    const bed = new Bed(options)
+    const bed = new NodeFixture(options)
     bed.clock.jump(FROM - BEGAN_AT)
     bed.handle('work')
     await bed.start()
@@ -110,7 +110,7 @@ function expectedOfAll(): Map<string, number[]> {
   const expected = new Map<string, number[]>()
   for (const [i, [pattern, tz]] of CRONS.entries()) {
     const walked = walk(offsetReader(tz), FROM - 2 * HOUR_MS, TO + 2 * HOUR_MS)
-    expected.set(`cron-${i}`, judge(walked, pattern, AUTO, FROM, TO))
+    expected.set(`cron-${i}`, expectedOccurrences(walked, pattern, AUTO, FROM, TO))
   }
   for (const [i, [everyMs, anchor]] of EVERYS.entries()) {
     const instants: number[] = []

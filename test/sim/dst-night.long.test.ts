@@ -8,14 +8,14 @@ import { describe, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
 import type { TaskOptions } from '../../src/model/task/options/options.ts'
 import {
-  judge,
+  expectedOccurrences,
   offsetReader,
   type Policy,
   transitionsOf,
   type Walk,
   walk,
 } from '../model/task/minute-stepper.ts'
-import { BEGAN_AT, Bed } from '../node/bed.ts'
+import { BEGAN_AT, NodeFixture } from '../node/bed.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
@@ -123,8 +123,8 @@ describe.each(NIGHTS)('%s, %s, by %i minutes', (tz, about, shiftMinutes) => {
   })
 })
 
-async function bedAt(from: number): Promise<Bed> {
-  const bed = new Bed(SEGMENTS, { concurrency: 10_000 })
+async function bedAt(from: number): Promise<NodeFixture> {
+  const bed = new NodeFixture(SEGMENTS, { concurrency: 10_000 })
   bed.clock.jump(from - BEGAN_AT)
   bed.handle('work')
   await bed.start()
@@ -153,11 +153,11 @@ function expectedOf({ walked }: Night, from: number, to: number): Map<string, nu
   const expected = new Map<string, number[]>()
   for (const [i, pattern] of PATTERNS.entries())
     for (const [j, policy] of POLICIES.entries())
-      expected.set(idOf(i, j), judge(walked, pattern, policy, from, to))
+      expected.set(idOf(i, j), expectedOccurrences(walked, pattern, policy, from, to))
   return expected
 }
 
-function firedOf(bed: Bed): Map<string, number[]> {
+function firedOf(bed: NodeFixture): Map<string, number[]> {
   const fired = new Map<string, number[]>()
   for (const { task, scheduledAt } of bed.entered) {
     const list = fired.get(task)

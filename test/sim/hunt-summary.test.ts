@@ -1,6 +1,6 @@
 import { afterEach, expect, test, vi } from 'vitest'
 import { readOptions } from '../../sim/command-line.ts'
-import { RunHistory, runWorld, type World } from '../../sim/run.ts'
+import { runWorld, SimulationHistory, type World } from '../../sim/run.ts'
 import { runnerOf } from '../../sim/runners.ts'
 import type { SeedResult } from '../../sim/seed-runner.ts'
 import { SeededRandom } from '../../sim/seeded-random.ts'
@@ -9,7 +9,7 @@ import { VirtualClock } from '../../sim/virtual-clock.ts'
 
 afterEach(() => vi.restoreAllMocks())
 
-const VERDICTS: Readonly<Record<number, World['judge']>> = {
+const VERDICTS: Readonly<Record<number, World['runCheckers']>> = {
   1: () => {
     throw new Error('broken checker')
   },
@@ -22,12 +22,12 @@ const VERDICTS: Readonly<Record<number, World['judge']>> = {
 }
 
 function run(seed: number): Promise<SeedResult> {
-  const history = new RunHistory(new VirtualClock())
+  const history = new SimulationHistory(new VirtualClock())
   return runWorld({ seed, minutes: 1 }, history, new SeededRandom(seed), () => ({
     run: async () => {
       history.endedAt = 0
     },
-    judge: fail => VERDICTS[seed]?.(fail),
+    runCheckers: fail => VERDICTS[seed]?.(fail),
     tooLittleWork: () => undefined,
     recording: () => expect.unreachable(),
   }))

@@ -4,8 +4,8 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { LAN, WAN } from '../../sim/network/link.ts'
 import { FRAME_OVERHEAD_BYTES } from '../../sim/network/traffic.ts'
-import type { Plane } from '../../src/ports/network.ts'
-import { type NetOfTest, SimulatedNets } from '../support/simulated-nets.ts'
+import type { NetworkChannel } from '../../src/ports/network.ts'
+import { SimulatedNets, type SimulatedPeer } from '../support/simulated-nets.ts'
 
 const ORDERED = ['replication', 'bulk', 'calls'] as const
 
@@ -15,13 +15,19 @@ function frame(number: number, length = 4): Uint8Array {
   return bytes
 }
 
-function numbersAt(net: NetOfTest, from: NetOfTest, plane: Plane): number[] {
+function numbersAt(net: SimulatedPeer, from: SimulatedPeer, plane: NetworkChannel): number[] {
   return net.log
     .framesFrom(from.log.self, plane)
     .map(bytes => new DataView(bytes.buffer, bytes.byteOffset).getUint32(0))
 }
 
-function send(from: NetOfTest, to: NetOfTest, plane: Plane, number: number, length?: number): boolean {
+function send(
+  from: SimulatedPeer,
+  to: SimulatedPeer,
+  plane: NetworkChannel,
+  number: number,
+  length?: number,
+): boolean {
   return from.log.send(to.log.self, plane, frame(number, length))
 }
 
@@ -459,8 +465,9 @@ describe('a seed', () => {
     const nets = new SimulatedNets(seed, { conditions: { ...LAN, loss: 0.02, duplicate: 0.05, late: 0.05 } })
     const { clock, random } = nets
     for (let at = 0; at < 6; at++) await nets.add()
-    const pick = (): NetOfTest => nets.nets[Math.floor(random.float() * nets.nets.length)] as NetOfTest
-    const dialAll = (net: NetOfTest): void => {
+    const pick = (): SimulatedPeer =>
+      nets.nets[Math.floor(random.float() * nets.nets.length)] as SimulatedPeer
+    const dialAll = (net: SimulatedPeer): void => {
       for (const other of nets.nets) if (other !== net) net.log.connect(other.host.address)
     }
     for (const net of nets.nets) dialAll(net)

@@ -22,7 +22,7 @@ test('frames reach a process on a busy machine late and in order, also once it i
   await clock.advanceBy(500)
   process.lag(0)
   process.deliver(tell('behind it'))
-  void process.seen(Promise.resolve()).then(tell('write'))
+  void process.wrapPromise(Promise.resolve()).then(tell('write'))
   await clock.advanceBy(2400)
   expect(told).toEqual([])
   await clock.advanceBy(5000)

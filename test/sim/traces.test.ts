@@ -11,14 +11,14 @@ import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
 import { ByteReader, ByteWriter } from '../../src/lib/bytes.ts'
 import { type DefinitionInput, writeDefinition } from '../../src/model/task/definition.ts'
 import { MESSAGE, SCHEDULE_STATUS } from '../../src/model/wire/frame.ts'
-import { Bed, listed, SHORT_SEGMENTS } from '../node/bed.ts'
+import { listed, NodeFixture, SHORT_SEGMENTS } from '../node/bed.ts'
 
-let bed: Bed
+let bed: NodeFixture
 
 afterEach(() => bed.stop())
 
 async function started(options: Partial<EngineOptions>, seed = 'traces'): Promise<void> {
-  bed = new Bed(options, { seed })
+  bed = new NodeFixture(options, { seed })
   bed.handle('quick')
   await bed.start()
 }

@@ -33,14 +33,14 @@ export interface StubSession {
 }
 
 export class StubNode {
-  readonly #bed: ClientBed
+  readonly #bed: ClientFixture
   readonly host: SimulatedHost
   readonly sessions: StubSession[] = []
   process!: SimulatedProcess
   isUp = false
   network!: SimulatedNetwork
 
-  constructor(bed: ClientBed, host: SimulatedHost) {
+  constructor(bed: ClientFixture, host: SimulatedHost) {
     this.#bed = bed
     this.host = host
   }
@@ -106,14 +106,14 @@ export class StubNode {
 }
 
 /** Returns a schedule callback that executes each request once and reports all tasks as created. */
-export function takeAll(bed: ClientBed): (session: StubSession, message: ScheduleMessage) => void {
+export function takeAll(bed: ClientFixture): (session: StubSession, message: ScheduleMessage) => void {
   return ({ engine }, message) => {
     bed.carryOut(message)
     engine.scheduled(message.call, message.definitions.length)
   }
 }
 
-export interface ClientBedOptions {
+export interface ClientFixtureOptions {
   readonly handlers?: Handlers
   readonly waitMs?: number
   /** Addresses to join; default: all stubs. */
@@ -123,7 +123,7 @@ export interface ClientBedOptions {
   readonly options?: Partial<ClientOptions>
 }
 
-export class ClientBed {
+export class ClientFixture {
   readonly clock = new VirtualClock()
   readonly trace = new Trace(this.clock, {})
   readonly random: SeededRandom
@@ -179,7 +179,7 @@ export class ClientBed {
     handlers = {},
     secret,
     options = {},
-  }: ClientBedOptions = {}): Promise<void> {
+  }: ClientFixtureOptions = {}): Promise<void> {
     this.network = new SimulatedNetwork(this.host, this.process, {
       self: 'client',
       listens: false,

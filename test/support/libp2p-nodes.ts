@@ -1,6 +1,6 @@
 /** Real networks on this machine's loopback, for tests. */
 
-import { freshNodeKey } from '../../src/adapters/network/credentials.ts'
+import { generateNodeKey } from '../../src/adapters/network/credentials.ts'
 import { Libp2pNetwork } from '../../src/adapters/network/libp2p-network.ts'
 import type { Libp2pNetworkOptions } from '../../src/adapters/network/options.ts'
 import { SystemClock } from '../../src/adapters/system/system-clock.ts'
@@ -11,5 +11,5 @@ export const MESH = { name: 'test', secrets: [SECRET] } as const
 
 export function libp2pNode(options: Partial<Libp2pNetworkOptions> = {}): Promise<Libp2pNetwork> {
   const ports = { clock: new SystemClock(), random: new SystemRandom() }
-  return Libp2pNetwork.open(ports, { key: freshNodeKey(), mesh: MESH, listen: '127.0.0.1:0', ...options })
+  return Libp2pNetwork.open(ports, { key: generateNodeKey(), mesh: MESH, listen: '127.0.0.1:0', ...options })
 }

@@ -9,7 +9,7 @@ import { freePort } from './free-port.ts'
 export const SECRET = 'what only these nodes know'
 export type WorkingNode = Node<{ readonly work: (run: Run<unknown>) => string }>
 
-export interface Made {
+export interface LoopbackNode {
   readonly name: string
   readonly node: WorkingNode
   readonly address: string
@@ -18,7 +18,7 @@ export interface Made {
   readonly refusals: string[]
 }
 
-export interface Wanted {
+export interface LoopbackNodeOptions {
   readonly name: string
   readonly address?: string
   readonly to?: readonly string[]
@@ -45,7 +45,7 @@ export class LoopbackNodes {
     return opened
   }
 
-  async start({ name, to = [], expect: count, ...wanted }: Wanted): Promise<Made> {
+  async start({ name, to = [], expect: count, ...wanted }: LoopbackNodeOptions): Promise<LoopbackNode> {
     const address = wanted.address ?? `127.0.0.1:${await freePort()}`
     const ran: string[] = []
     const refusals: string[] = []
@@ -71,13 +71,13 @@ export class LoopbackNodes {
     return { name, node, address, ran, refusals }
   }
 
-  async stop({ node }: Made): Promise<void> {
+  async stop({ node }: LoopbackNode): Promise<void> {
     await node.close({ graceMs: 0 })
     this.#open.delete(node)
   }
 
   /** Starts a three-node mesh in which every node owns some ranges. */
-  async three(): Promise<readonly [Made, Made, Made]> {
+  async three(): Promise<readonly [LoopbackNode, LoopbackNode, LoopbackNode]> {
     const first = await this.start({ name: 'a', expect: 3 })
     const to = [first.address]
     const others = [
@@ -112,7 +112,7 @@ export async function eventually(
   }
 }
 
-export async function liveOf({ node }: Made): Promise<number> {
+export async function liveOf({ node }: LoopbackNode): Promise<number> {
   const { mesh } = await node.status()
   return mesh?.stores.filter(({ state }) => state === 'live').length ?? 0
 }

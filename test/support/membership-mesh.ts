@@ -12,14 +12,14 @@ import { startIdentity } from '../../src/engine/store/meta.ts'
 import { hexOf } from '../../src/lib/bytes.ts'
 import type { StoreOp } from '../../src/ports/store.ts'
 import { Membership } from '../../src/protocols/membership/membership.ts'
-import type { RefusalCode } from '../../src/protocols/membership/messages.ts'
+import type { RejectionCode } from '../../src/protocols/membership/messages.ts'
 import { DEFAULT_MEMBERSHIP_OPTIONS, type MembershipOptions } from '../../src/protocols/membership/options.ts'
 import type { MemberState, MemberView, StoreId } from '../../src/protocols/membership/view.ts'
 
-export class MemberOfTest {
+export class MemberFixture {
   readonly name: string
   readonly host: SimulatedHost
-  readonly mesh: MeshOfTest
+  readonly mesh: MembershipFixture
   disk: SimulatedDisk
   options: Partial<MembershipOptions>
   process: SimulatedProcess | undefined
@@ -32,11 +32,11 @@ export class MemberOfTest {
   views: MemberView[] = []
   suspected: StoreId[] = []
   founded: string[] = []
-  refused: RefusalCode[] = []
+  refused: RejectionCode[] = []
   rolledBack: string[] = []
   failures: unknown[] = []
 
-  constructor(mesh: MeshOfTest, name: string, options: Partial<MembershipOptions>, host = name) {
+  constructor(mesh: MembershipFixture, name: string, options: Partial<MembershipOptions>, host = name) {
     this.mesh = mesh
     this.name = name
     this.host = mesh.switch.host(host)
@@ -54,7 +54,7 @@ export class MemberOfTest {
   }
 
   /** Returns the state of the other member in this member's view. */
-  sees(other: MemberOfTest): MemberState | undefined {
+  sees(other: MemberFixture): MemberState | undefined {
     return this.it.view.stores.find(store => store.store === other.store)?.state
   }
 
@@ -141,12 +141,12 @@ export class MemberOfTest {
   }
 }
 
-export class MeshOfTest {
+export class MembershipFixture {
   readonly clock = new VirtualClock()
   readonly trace = new Trace(this.clock, {})
   readonly random: SeededRandom
   readonly switch: SimulatedSwitch
-  readonly members: MemberOfTest[] = []
+  readonly members: MemberFixture[] = []
 
   constructor(seed: number | string, options: SwitchOptions = {}) {
     this.random = new SeededRandom(seed)
@@ -157,14 +157,14 @@ export class MeshOfTest {
     return new SimulatedDisk({ clock: this.clock, random: this.random.fork(`disk ${this.members.length}`) })
   }
 
-  add(options: Partial<MembershipOptions> = {}): MemberOfTest {
-    const member = new MemberOfTest(this, `n${String(this.members.length).padStart(3, '0')}`, options)
+  add(options: Partial<MembershipOptions> = {}): MemberFixture {
+    const member = new MemberFixture(this, `n${String(this.members.length).padStart(3, '0')}`, options)
     this.members.push(member)
     return member
   }
 
   /** Starts one member that bootstraps the mesh and others that join it. */
-  async mesh(count: number, options: Partial<MembershipOptions> = {}): Promise<MemberOfTest[]> {
+  async mesh(count: number, options: Partial<MembershipOptions> = {}): Promise<MemberFixture[]> {
     const first = this.add(options)
     first.start()
     for (let i = 1; i < count; i++) this.add({ ...options, join: [first.host.address] }).start()
@@ -172,7 +172,7 @@ export class MeshOfTest {
     return this.members
   }
 
-  get up(): MemberOfTest[] {
+  get up(): MemberFixture[] {
     return this.members.filter(member => member.isUp)
   }
 

@@ -5,11 +5,11 @@
 import assert from 'node:assert'
 import type {
   Entry,
+  EntryOp,
   Limits,
-  Part,
   RecordDriver,
   RecordName,
-  Versioned,
+  VersionedRecord,
 } from '../../src/adapters/stores/databases/records/driver.ts'
 import { bytesOf } from '../../src/adapters/stores/databases/records/parts.ts'
 import { CarillonError } from '../../src/errors.ts'
@@ -19,10 +19,10 @@ import { fromLatin1, toLatin1 } from '../../src/lib/bytes.ts'
  * Intercepts a call such as 'swap head' or 'get data'. Decides whether and when it executes, and what the caller
  * receives.
  */
-export type Line = <T>(call: string, carryOut: () => T) => Promise<T>
+export type CallInterceptor = <T>(call: string, carryOut: () => T) => Promise<T>
 
 interface State {
-  readonly records: Map<string, Versioned>
+  readonly records: Map<string, VersionedRecord>
   readonly areas: Map<string, Map<string, Uint8Array>>
 }
 
@@ -58,7 +58,7 @@ export class MemoryDatabase {
     return entries
   }
 
-  driver(line: Line = async (_call, carryOut) => carryOut()): RecordDriver {
+  driver(line: CallInterceptor = async (_call, carryOut) => carryOut()): RecordDriver {
     const keyOf = ({ kind, id }: RecordName): string => `${kind} ${id}`
     return {
       name: 'memory',
@@ -98,7 +98,7 @@ export class MemoryDatabase {
     }
   }
 
-  #apply(slot: number, parts: readonly Part[]): void {
+  #apply(slot: number, parts: readonly EntryOp[]): void {
     const { limits } = this
     assert(
       parts.length <= limits.parts && parts.reduce((sum, part) => sum + bytesOf(part), 0) <= limits.bytes,

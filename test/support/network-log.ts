@@ -6,11 +6,17 @@
  */
 
 import { expect } from 'vitest'
-import type { DialFailure, DisconnectReason, Network, NetworkEvents, Plane } from '../../src/ports/network.ts'
+import type {
+  DialFailure,
+  DisconnectReason,
+  Network,
+  NetworkChannel,
+  NetworkEvents,
+} from '../../src/ports/network.ts'
 
 export interface ReceivedFrame {
   readonly peer: string
-  readonly plane: Plane
+  readonly plane: NetworkChannel
   readonly frame: Uint8Array
 }
 
@@ -55,14 +61,14 @@ export class NetworkLog {
   }
 
   isSought(address: string): boolean {
-    return this.#call(() => this.network.isSought(address))
+    return this.#call(() => this.network.isFirstContactPending(address))
   }
 
   disconnect(peer: string): void {
     this.#call(() => this.network.disconnect(peer))
   }
 
-  send(peer: string, plane: Plane, frame: Uint8Array): boolean {
+  send(peer: string, plane: NetworkChannel, frame: Uint8Array): boolean {
     return this.#call(() => this.network.send(peer, plane, frame))
   }
 
@@ -80,13 +86,13 @@ export class NetworkLog {
     return this.#connected.has(peer)
   }
 
-  framesFrom(peer: string, plane?: Plane): Uint8Array[] {
+  framesFrom(peer: string, plane?: NetworkChannel): Uint8Array[] {
     return this.frames
       .filter(each => each.peer === peer && (plane === undefined || each.plane === plane))
       .map(({ frame }) => frame)
   }
 
-  drainedCount(peer: string, plane: Plane): number {
+  drainedCount(peer: string, plane: NetworkChannel): number {
     return this.#drained.get(`${peer} ${plane}`) ?? 0
   }
 
@@ -117,7 +123,7 @@ export class NetworkLog {
     this.onFrame(received)
   }
 
-  #hasDrained(peer: string, plane: Plane): void {
+  #hasDrained(peer: string, plane: NetworkChannel): void {
     this.#event(undefined)
     expect(this.#connected.has(peer), 'what has drained is connected').toBe(true)
     this.#drained.set(`${peer} ${plane}`, this.drainedCount(peer, plane) + 1)

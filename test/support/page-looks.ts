@@ -9,7 +9,7 @@ const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.mi
 
 let looks = 0
 
-export function looksTaken(): number {
+export function checkCount(): number {
   return looks
 }
 
@@ -34,7 +34,7 @@ export async function holds(page: Chromium, condition: string): Promise<void> {
 }
 
 /** Asserts that axe finds no accessibility violations in a wide light layout and a narrow dark layout. */
-export async function fair(page: Chromium, what: string): Promise<void> {
+export async function expectAccessible(page: Chromium, what: string): Promise<void> {
   for (const [width, scheme] of [
     [1440, 'light'],
     [390, 'dark'],

@@ -1,10 +1,10 @@
 import { afterAll, beforeAll } from 'vitest'
-import { LoopbackNodes, type Made } from './loopback-nodes.ts'
+import { type LoopbackNode, LoopbackNodes } from './loopback-nodes.ts'
 
 /** A three-node mesh that all tests in a describe block share. Only the last test may stop nodes. */
 export class SharedMesh {
   #all: LoopbackNodes | undefined
-  #nodes: readonly [Made, Made, Made] | undefined
+  #nodes: readonly [LoopbackNode, LoopbackNode, LoopbackNode] | undefined
 
   constructor() {
     beforeAll(async () => {
@@ -18,7 +18,7 @@ export class SharedMesh {
     return this.#all as LoopbackNodes
   }
 
-  get nodes(): readonly [Made, Made, Made] {
-    return this.#nodes as readonly [Made, Made, Made]
+  get nodes(): readonly [LoopbackNode, LoopbackNode, LoopbackNode] {
+    return this.#nodes as readonly [LoopbackNode, LoopbackNode, LoopbackNode]
   }
 }

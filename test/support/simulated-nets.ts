@@ -9,7 +9,7 @@ import { Trace } from '../../sim/trace.ts'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
 import { NetworkLog } from './network-log.ts'
 
-export interface NetOfTest {
+export interface SimulatedPeer {
   readonly host: SimulatedHost
   log: NetworkLog
   process: SimulatedProcess
@@ -20,14 +20,14 @@ export class SimulatedNets {
   readonly trace = new Trace(this.clock, {})
   readonly random: SeededRandom
   readonly switch: SimulatedSwitch
-  readonly nets: NetOfTest[] = []
+  readonly nets: SimulatedPeer[] = []
 
   constructor(seed: number, options: SwitchOptions = {}) {
     this.random = new SeededRandom(seed)
     this.switch = new SimulatedSwitch({ clock: this.clock, random: this.random }, options)
   }
 
-  async add(options: Omit<NetworkOptions, 'self'> = {}): Promise<NetOfTest> {
+  async add(options: Omit<NetworkOptions, 'self'> = {}): Promise<SimulatedPeer> {
     const host = this.switch.host(`host-${this.nets.length}`)
     const net = { host, ...this.#life(host, this.nets.length, options) }
     this.nets.push(net)
@@ -36,13 +36,13 @@ export class SimulatedNets {
   }
 
   /** Starts a new process on the host. The previous process must be dead. */
-  async restart(net: NetOfTest): Promise<void> {
+  async restart(net: SimulatedPeer): Promise<void> {
     Object.assign(net, this.#life(net.host, this.nets.indexOf(net), {}))
     await this.clock.advanceBy(1)
   }
 
   /** Returns two networks, of which the first has dialled the second. */
-  async pair(options: Omit<NetworkOptions, 'self'> = {}): Promise<[NetOfTest, NetOfTest]> {
+  async pair(options: Omit<NetworkOptions, 'self'> = {}): Promise<[SimulatedPeer, SimulatedPeer]> {
     const [a, b] = [await this.add(options), await this.add(options)]
     a.log.connect(b.host.address)
     await this.clock.advanceBy(1000)

@@ -125,7 +125,7 @@ export const run: fc.Arbitrary<Run> = fc
   })
 
 /** Corrupts valid bytes by truncating them, or by changing, inserting or removing bytes. */
-export function meddled(good: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array> {
+export function corruptedBytes(good: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array> {
   const edit = fc.record({
     kind: fc.constantFrom('cut', 'set', 'flip', 'insert', 'remove'),
     at: fc.nat(),
@@ -148,7 +148,7 @@ export function meddled(good: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array
 export const badBytes = (good: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array> =>
   fc.oneof(
     { weight: 1, arbitrary: fc.uint8Array({ maxLength: 200 }) },
-    { weight: 3, arbitrary: meddled(good) },
+    { weight: 3, arbitrary: corruptedBytes(good) },
   )
 
 /** Returns the decoded value, or undefined on CorruptBytes. Any other error fails the test. */

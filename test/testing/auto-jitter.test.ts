@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import type { TaskOptions } from '../../src/index.ts'
-import { exportedTask } from '../../src/model/task/options/export.ts'
+import { toExportedTask } from '../../src/model/task/options/export.ts'
 import { delayedBy } from '../../src/model/task/schedule/auto-jitter.ts'
 import { stableJitter } from '../../src/model/task/schedule/recurrence.ts'
 import type { TestMesh } from '../../testing/index.ts'
@@ -82,7 +82,7 @@ test('auto jitter preserves call order and is exported as auto', async () => {
   await mesh.node.schedule({ id: 'often', name: 'work', every: '20s', jitter: 'auto' })
   const task = await mesh.node.task('often')
   expect(task?.schedule).toMatchObject({ autoJitter: { byMs: stableJitter('often', 20_000) } })
-  expect(exportedTask(task!)).toMatchObject({ every: 20_000, jitter: 'auto' })
+  expect(toExportedTask(task!)).toMatchObject({ every: 20_000, jitter: 'auto' })
 })
 
 test('delayedBy can produce any delay for any task ID', () => {

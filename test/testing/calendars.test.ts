@@ -4,7 +4,7 @@
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/index.ts'
-import { exportedTask } from '../../src/model/task/options/export.ts'
+import { toExportedTask } from '../../src/model/task/options/export.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 
@@ -396,7 +396,7 @@ test('an export preserves the rule, calendars and skips, and does not repeat fir
   })
   await from.advance('1s')
   await from.node.skip('daily', '2026-01-02')
-  const lines = (await Array.fromAsync(from.node.tasks({ whole: true }))).map(exportedTask)
+  const lines = (await Array.fromAsync(from.node.tasks({ whole: true }))).map(toExportedTask)
   const { scheduleEach } = to.node as unknown as { scheduleEach(lines: object[]): Promise<unknown[]> }
   expect(await scheduleEach(lines)).toMatchObject([{ code: 'INVALID', field: 'except' }])
   for (const { name, dates, hours } of await from.node.calendars.list())

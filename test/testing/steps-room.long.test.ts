@@ -7,7 +7,7 @@ import { expect, test, vi } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
 import { MeshRecords } from '../../src/engine/store/mesh-records.ts'
 import { TaskStore } from '../../src/engine/store/task-store.ts'
-import { exportedTask } from '../../src/model/task/options/export.ts'
+import { toExportedTask } from '../../src/model/task/options/export.ts'
 import { Steps } from '../../src/model/task/steps.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
@@ -136,7 +136,7 @@ test('an imported run is blocked until its chunks arrive, and keeps its steps af
   const from = await meshOf({ handlers: { work } })
   await from.node.schedule({ id: 'a', name: 'work' })
   await from.advance('1m')
-  const lines = (await Array.fromAsync(from.node.tasks({ whole: true }))).map(exportedTask)
+  const lines = (await Array.fromAsync(from.node.tasks({ whole: true }))).map(toExportedTask)
   const pieces = await Promise.all((await piecesOf(from)).map(id => from.node.task(id)))
   const to = await meshOf({ handlers: { work } })
   await to.node.scheduleEach(lines)
@@ -144,7 +144,7 @@ test('an imported run is blocked until its chunks arrive, and keeps its steps af
   await to.restart(0)
   await to.advance('2h')
   expect((await to.node.runs('a'))[0]?.held?.text).toBe("because the stored result of 'load' is missing")
-  await to.node.scheduleEach(pieces.map(piece => ({ ...exportedTask(piece as never), paused: false })))
+  await to.node.scheduleEach(pieces.map(piece => ({ ...toExportedTask(piece as never), paused: false })))
   expect([(await to.until(to.node.result('a'), { within: '5m' })).result, calls]).toEqual([true, 1])
 })
 
@@ -242,7 +242,7 @@ test('a run with many stored steps is not replayed for each message of a stream'
 })
 
 test('a run at its storage limit can still receive stored messages', async () => {
-  const lack = vi.spyOn(Steps.prototype, 'lack')
+  const lack = vi.spyOn(Steps.prototype, 'exceededLimit')
   const mesh = await meshOf({
     handlers: { work: (run: Run) => run.sleep('1h').then(() => run.waitFor('note')) },
   })

@@ -8,7 +8,7 @@ import { hash32 } from '../../../src/lib/hash.ts'
 import type { Guarantee } from '../../../src/model/task/policy.ts'
 import type { Application } from '../tasks/front-worker.ts'
 import type { AuditedTask, AuditHistory, Invocation, Origin } from './audit-history.ts'
-import type { Lottery } from './jobs.ts'
+import type { OneOffJob } from './jobs.ts'
 
 export const AUDIT_HANDLER = 'audit'
 /** Only every second node has this handler, so an isolated owner may find no worker before a deadline. */
@@ -81,7 +81,7 @@ class AuditedRun {
     return ticket
   }
 
-  async #lottery(job: Lottery): Promise<void> {
+  async #lottery(job: OneOffJob): Promise<void> {
     const run = this.#run
     const { ticket, steps, followUps } = this.#invocation
     const hasSteps = job.hasSteps || job.children !== undefined
@@ -99,7 +99,7 @@ class AuditedRun {
     for (const task of this.#tasksOf('follow-up', ticket, job.followUps)) followUps.push(run.schedule(task))
   }
 
-  async #draw({ workMsMax, followUps: guarantee }: Lottery): Promise<number> {
+  async #draw({ workMsMax, followUps: guarantee }: OneOffJob): Promise<number> {
     const ticket = this.#ports.history.ticket()
     await this.#work(ticket, workMsMax / 2)
     const origin = { role: 'step follow-up', ticket, index: 0 } as const

@@ -2,7 +2,7 @@
 
 import type { Guarantee } from '../../../src/model/task/policy.ts'
 import type { RunView, TaskView } from '../../../src/model/task/views.ts'
-import type { Job, Recurring } from './jobs.ts'
+import type { Job, RecurringJob } from './jobs.ts'
 
 /** One transmission of a call. */
 export interface Reply<T = unknown> {
@@ -15,7 +15,7 @@ export interface Reply<T = unknown> {
 }
 
 export interface Call {
-  readonly method: 'schedule' | Recurring['kind']
+  readonly method: 'schedule' | RecurringJob['kind']
   readonly sentAt: number
   readonly replies: Reply[]
 }

@@ -14,7 +14,7 @@ import type { Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { StrictRanges } from '../../../src/protocols/consensus/strict-ranges.ts'
 import type { RangeReplica } from '../../../src/protocols/replication/range/range-replica.ts'
 import type { Mutant } from '../../mutants/mutant.ts'
-import { patched, together } from '../../mutants/patched.ts'
+import { combineMutants, patched } from '../../mutants/patched.ts'
 
 const MIX = 'strict-audit'
 
@@ -27,28 +27,32 @@ const ofRun =
     update?.runs?.some(matches) === true
 
 export const AUDIT_MUTANTS: readonly Mutant[] = [
-  leaking(
+  uncommittedWriteMutant(
     'void-follow-up',
     'the follow-ups of a completion',
     ({ id }, update) => !update && isFollowUpId(id),
   ),
-  leaking('void-creation', 'a retried creation', ({ id }, update) => !update && !isFollowUpId(id)),
-  leaking(
+  uncommittedWriteMutant(
+    'void-creation',
+    'a retried creation',
+    ({ id }, update) => !update && !isFollowUpId(id),
+  ),
+  uncommittedWriteMutant(
     'void-miss',
     'a missed deadline',
     ofRun(({ state }) => state === 'missed'),
   ),
-  leaking(
+  uncommittedWriteMutant(
     'void-step',
     'a step result',
     ofRun(({ state, steps }) => state === 'running' && steps !== undefined),
   ),
-  leaking(
+  uncommittedWriteMutant(
     'void-trigger',
     'a triggered run',
     ofRun(({ state, manual }) => manual && state === 'queued'),
   ),
-  leaking(
+  uncommittedWriteMutant(
     'void-completion',
     'a completion',
     ofRun(({ state }) => state === 'completed'),
@@ -94,7 +98,7 @@ export const AUDIT_MUTANTS: readonly Mutant[] = [
  * Creates a mutant in which an isolated owner keeps working, and applies the selected changes even if their commit
  * fails.
  */
-function leaking(name: string, what: string, selects: Selector): Mutant {
+function uncommittedWriteMutant(name: string, what: string, selects: Selector): Mutant {
   let catchingUp: { readonly intents: Intents; readonly replica: RangeReplica }
   const tenures = new WeakMap<object, typeof catchingUp>()
   /** Each node leaks under a separate actor, so that no change number is used twice. */
@@ -111,12 +115,12 @@ function leaking(name: string, what: string, selects: Selector): Mutant {
         const { intents, replica } = tenures.get(drafts) as typeof catchingUp
         const actor = actors.get(this as object) as number
         drafts.after(fate => {
-          if (fate === 'committed' || !replica.takesEnds) return
+          if (fate === 'committed' || !replica.acceptsOutcomes) return
           intents.publish(replica, { actor, n: replica.applied.of(actor) + 1, count: 1, bytes })
         }, true)
       }
     })
-  return together(name, `an isolated owner applies ${what} without a commit`, MIX, [
+  return combineMutants(name, `an isolated owner applies ${what} without a commit`, MIX, [
     patched('isStalled', '', Proposals.prototype, 'isStalled', () => () => false),
     patched('newActor', '', MeshRecords.prototype, 'newActor', newActor => {
       return function (this: unknown) {

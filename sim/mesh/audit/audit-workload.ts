@@ -11,7 +11,7 @@ import { Arrivals } from '../../arrivals.ts'
 import { below, type SeededRandom } from '../../seeded-random.ts'
 import { AUDIT_HANDLER, SCARCE_HANDLER, taskOptionsOf } from './audit-handlers.ts'
 import { type AuditedTask, type AuditHistory, acksOf, type Call, type ReportedEnd } from './audit-history.ts'
-import { drawJob, type Lottery, type Recurring } from './jobs.ts'
+import { drawJob, type OneOffJob, type RecurringJob } from './jobs.ts'
 import { type BalancerPorts, LoadBalancer, type Request } from './load-balancer.ts'
 
 interface AuditPorts extends BalancerPorts {
@@ -79,11 +79,13 @@ export class AuditWorkload {
     const id = job.kind === 'lottery' && job.hasKey ? idOfKey(handlerOf(job), label) : label
     const task = this.#ports.history.add(id, job)
     this.#track(
-      job.kind === 'lottery' ? this.#lottery(task, job, label, random) : this.#recurring(task, job, random),
+      job.kind === 'lottery'
+        ? this.#runOneOff(task, job, label, random)
+        : this.#runRecurring(task, job, random),
     )
   }
 
-  async #lottery(task: AuditedTask, job: Lottery, label: string, random: SeededRandom): Promise<void> {
+  async #runOneOff(task: AuditedTask, job: OneOffJob, label: string, random: SeededRandom): Promise<void> {
     const { hasKey, afterMs, startWithinMs, cancelAfterMs } = job
     const options = {
       ...taskOptionsOf({ root: task.id, guarantee: task.job.guarantee }),
@@ -104,7 +106,11 @@ export class AuditWorkload {
     }
   }
 
-  async #recurring(task: AuditedTask, { kind, afterMs }: Recurring, random: SeededRandom): Promise<void> {
+  async #runRecurring(
+    task: AuditedTask,
+    { kind, afterMs }: RecurringJob,
+    random: SeededRandom,
+  ): Promise<void> {
     const { id, job } = task
     const schedule = kind === 'skip' || kind === 'trigger' ? YEARLY : { every: 5000 + below(random, 15_000) }
     const options = { ...taskOptionsOf({ root: id, guarantee: job.guarantee }), ...schedule, id }
@@ -116,7 +122,7 @@ export class AuditWorkload {
     if (kind === 'trigger') await this.#change(task, kind, afterMs)
   }
 
-  async #change(task: AuditedTask, method: Recurring['kind'], afterMs: number): Promise<void> {
+  async #change(task: AuditedTask, method: RecurringJob['kind'], afterMs: number): Promise<void> {
     await this.#sleep(afterMs)
     const requestId = `${method} ${task.calls.length}`
     await this.#call(task, method, async (client, signal) =>
@@ -187,6 +193,6 @@ export class AuditWorkload {
   }
 }
 
-function handlerOf({ startWithinMs }: Lottery): string {
+function handlerOf({ startWithinMs }: OneOffJob): string {
   return startWithinMs === undefined ? AUDIT_HANDLER : SCARCE_HANDLER
 }

@@ -5,7 +5,7 @@ import type { Random } from '../../../src/ports/random.ts'
 import { below, pickOf } from '../../seeded-random.ts'
 
 /** A one-shot task. Every invocation of its handler produces different steps, children, follow-ups and a different result. */
-export interface Lottery {
+export interface OneOffJob {
   readonly kind: 'lottery'
   readonly afterMs: number
   /** The longest time that the handler, one of its steps or one of its children takes. */
@@ -23,12 +23,12 @@ export interface Lottery {
 }
 
 /** A recurring task that is changed by the named call, while its creation is still being retried. */
-export interface Recurring {
+export interface RecurringJob {
   readonly kind: 'pause' | 'cancel' | 'skip' | 'trigger'
   readonly afterMs: number
 }
 
-export type Job = (Lottery | Recurring) & { readonly guarantee: Guarantee }
+export type Job = (OneOffJob | RecurringJob) & { readonly guarantee: Guarantee }
 
 export function drawJob(random: Random, hasStrict: boolean): Job {
   const chance = (share: number): boolean => random.float() < share

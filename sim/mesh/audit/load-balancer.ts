@@ -7,7 +7,7 @@ import { pickOf, type SeededRandom } from '../../seeded-random.ts'
 import type { Trace } from '../../trace.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { TaskNode } from '../tasks/engine-link.ts'
-import { clientOver } from '../tasks/front-worker.ts'
+import { createLibraryClient } from '../tasks/front-worker.ts'
 import type { Reply } from './audit-history.ts'
 
 export interface BalancerPorts {
@@ -63,7 +63,7 @@ export class LoadBalancer {
     const channel = node.attach(process, false)
     if (channel === undefined) return undefined
     const ports = { channel, process, random: random.fork(worker), now: () => clock.now() }
-    const { client } = clientOver(ports, { worker, handlers: {} })
+    const { client } = createLibraryClient(ports, { worker, handlers: {} })
     this.#clients.set(worker, client)
     return client
   }

@@ -4,14 +4,14 @@
  */
 
 import { isStrict } from '../../../src/model/task/policy.ts'
-import { TASK_ENDS } from '../../../src/model/task/states.ts'
+import { FINAL_TASK_STATES } from '../../../src/model/task/states.ts'
 import type { FailureKind } from '../../failures.ts'
-import { newStory } from '../../history.ts'
+import { newTaskLog } from '../../history.ts'
 import { type AuditedTask, acksOf, type Invocation, type ReportedEnd } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { conflictingEnds, describeEnd, fenceViolation, isFailure, publishedEnds } from './strict-run.ts'
-import { told, waitsForClock } from './task-story.ts'
+import { formatTimeline, waitsForClock } from './task-story.ts'
 
 interface Evidence {
   readonly history: MeshHistory
@@ -26,7 +26,7 @@ interface Evidence {
 type Rule = (evidence: Evidence) => Iterable<string>
 
 /** Nodes remember the request that created a follow-up for at least this long. */
-const REMEMBERED_MS = 60_000
+const DEDUP_WINDOW_MS = 60_000
 
 export const AUDIT_CHECKERS: readonly MeshChecker[] = [
   checkerOf('starts', starts),
@@ -49,7 +49,7 @@ function* starts({ task, own }: Evidence): Iterable<string> {
     const first = all[0] as Invocation
     // A repeated at-least-once parent creates its follow-up again once the id is forgotten.
     const mayRepeat = !isStrict(job) && own.length > 1
-    const checked = all.filter(({ at }) => !mayRepeat || at < first.at + REMEMBERED_MS)
+    const checked = all.filter(({ at }) => !mayRepeat || at < first.at + DEDUP_WINDOW_MS)
     const runs = Map.groupBy(checked, ({ runId }) => runId)
     if (job.kind === 'lottery' && runs.size > 1)
       yield `${taskId} is ${first.guarantee}, and has ${runs.size} runs`
@@ -79,7 +79,7 @@ function* results({ task, own, endsOf }: Evidence): Iterable<string> {
   // A cancel also removes a task that has failed.
   const states = ends.some(isFailure) ? ['dead', 'cancelled'] : [end.state]
   for (const { value, node } of task.reads)
-    if (value && TASK_ENDS.includes(value.state) && !states.includes(value.state))
+    if (value && FINAL_TASK_STATES.includes(value.state) && !states.includes(value.state))
       yield `n${node} reports the task as ${value.state}, but ${describeEnd(end)}`
   if (end.state === 'completed' && isCancelled(task)) yield `cancel() returned true, but ${describeEnd(end)}`
 }
@@ -193,7 +193,7 @@ function* completion({ history, task, endsOf }: Evidence): Iterable<string> {
   if (task.job.kind !== 'lottery' || acksOf(task, 'schedule').length === 0) return
   if (waitsForClock(history, task.progressAt)) return
   for (const { value } of reads)
-    if (value && !TASK_ENDS.includes(value.state))
+    if (value && !FINAL_TASK_STATES.includes(value.state))
       yield `the task is still ${value.state}, without progress since ${seconds(task.progressAt)}`
   // A task that is cancelled before it is due has no run.
   if (endsOf(task.id).length === 0 && !task.calls.some(({ method }) => method === 'cancel'))
@@ -245,5 +245,5 @@ function timelineOf({ history, task, endsOf }: Evidence): string {
     at: end.at,
     text: `${end.runId}: ${describeEnd(end)} ${end.error?.message ?? ''}`,
   }))
-  return `      ${JSON.stringify(task.job)}\n${told(history, newStory(task.id), [...calls, ...invocations, ...ends])}`
+  return `      ${JSON.stringify(task.job)}\n${formatTimeline(history, newTaskLog(task.id), [...calls, ...invocations, ...ends])}`
 }

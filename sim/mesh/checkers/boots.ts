@@ -9,7 +9,7 @@
 import type { StoreId } from '../../../src/protocols/membership/view.ts'
 import type { MeshHistory, StoreStart, ViewReport } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { busyMs } from './trouble.ts'
+import { overloadDelayMs } from './trouble.ts'
 
 /** Upper bound on the duration of a synced write. */
 const SYNC_MS_MAX = 1000
@@ -17,26 +17,26 @@ const SYNC_MS_MAX = 1000
 export const boots: MeshChecker = {
   name: 'boots',
   check(history, plan, fail) {
-    const kept = new Map<string, number>()
+    const persistedBoots = new Map<string, number>()
     const seen = new Map<string, number>()
     for (const report of history.views) {
       const { at, node, view } = report
       const start = startOf(history, node, at)
-      const isKept = staysKnown(history, report)
+      const isPersisted = wasPersisted(history, report)
       for (const { store, boot } of view.stores) {
         const ofDisk = `${node} ${start?.disk} ${store}`
         const ofProcess = `${ofDisk} ${start?.at}`
-        const before = Math.max(kept.get(ofDisk) ?? 0, seen.get(ofProcess) ?? 0)
+        const before = Math.max(persistedBoots.get(ofDisk) ?? 0, seen.get(ofProcess) ?? 0)
         if (boot < before) {
           fail(`node ${node} saw boot ${boot} of store ${store} at ${seconds(at)}, after boot ${before}`)
         }
-        if (isKept) kept.set(ofDisk, Math.max(boot, before))
+        if (isPersisted) persistedBoots.set(ofDisk, Math.max(boot, before))
         seen.set(ofProcess, Math.max(boot, before))
       }
     }
     if (plan.isCrowded || history.agreedAt === undefined) return
     for (const start of startedFromOldDisks(history)) {
-      const isNoticed = history.refusals.some(
+      const isNoticed = history.rejections.some(
         ({ store, code, at }) => store === start.store && code === 'ROLLED_BACK' && at >= start.at,
       )
       if (isNoticed || !isKnownToOthers(history, start)) continue
@@ -63,7 +63,7 @@ function startedFromOldDisks(history: MeshHistory): StoreStart[] {
 /** Whether another node had stored this boot number, on a disk that it still has. */
 function isKnownToOthers(history: MeshHistory, { store, boot, node, at }: StoreStart): boolean {
   return history.views.some(report => {
-    if (report.node === node || report.at >= at || !staysKnown(history, report)) return false
+    if (report.node === node || report.at >= at || !wasPersisted(history, report)) return false
     const disk = startOf(history, report.node, report.at)?.disk
     if (disk !== startOf(history, report.node, Number.POSITIVE_INFINITY)?.disk) return false
     return report.view.stores.some(each => each.store === store && each.boot >= boot)
@@ -71,12 +71,12 @@ function isKnownToOthers(history: MeshHistory, { store, boot, node, at }: StoreS
 }
 
 /** Whether the process lived long enough to sync the view, allowing for a full disk or an overloaded machine. */
-function staysKnown(history: MeshHistory, { at, node }: ViewReport): boolean {
+function wasPersisted(history: MeshHistory, { at, node }: ViewReport): boolean {
   let since = at
-  for (const { fault, nodes, from, to } of history.strikes) {
+  for (const { fault, nodes, from, to } of history.injectedFaults) {
     if (fault === 'disk-full' && nodes.includes(node) && from - since < SYNC_MS_MAX && to > since) since = to
   }
-  const syncMs = SYNC_MS_MAX + busyMs(history, node, since, since + SYNC_MS_MAX)
+  const syncMs = SYNC_MS_MAX + overloadDelayMs(history, node, since, since + SYNC_MS_MAX)
   return !history.ends.some(end => end.node === node && end.at >= at && end.at - since < syncMs)
 }
 

@@ -2,39 +2,44 @@
 
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshStory } from '../tasks/mesh-op.ts'
+import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
-import { keptBy } from './repetition.ts'
+import { replicatedBy } from './repetition.ts'
 import { guaranteeOf } from './task-story.ts'
-import { MOVED_MS } from './timeliness.ts'
-import { heardUntil, ranWithin, wereSeveralDown } from './trouble.ts'
+import { COLLISION_SHIFT_MS } from './timeliness.ts'
+import { latestDeliveryAt, ranWithin, wereSeveralDown } from './trouble.ts'
 
 /**
  * Whether a trigger call may have created the run. A retried trigger can create a second run, and the retry of a
  * rejected trigger counts as a new request.
  */
-export function isByHand(
+export function mayBeManualRun(
   history: MeshHistory,
   tasks: TaskHistory,
-  story: MeshStory,
+  taskLog: MeshTaskLog,
   runId: string,
   instant: number,
 ): boolean {
-  return story.ops.some(({ method, outcome, answer, answers, sendCount, isRouted, sentAt, ackAt }) => {
+  return taskLog.ops.some(({ method, outcome, answer, answers, sendCount, isRouted, sentAt, ackAt }) => {
     if (method !== 'trigger') return false
     if (answer?.run === runId) return true
     // One request never makes two runs of a strict task.
-    if (answer !== undefined && guaranteeOf(story) !== 'at-least-once') return false
+    if (answer !== undefined && guaranteeOf(taskLog) !== 'at-least-once') return false
     // While several nodes are down, a node may not recognize the retry and may create another run.
     const isNew = (each: (typeof answers)[number]): boolean =>
       each.code === 'done' && each.at > (ackAt ?? sentAt) && wereSeveralDown(history, each.at)
-    if (answers.some(each => isNew(each) && Math.abs(tasks.atOf(instant) - each.at) <= MOVED_MS)) return true
+    if (
+      answers.some(
+        each => isNew(each) && Math.abs(tasks.toMonotonic(instant) - each.at) <= COLLISION_SHIFT_MS,
+      )
+    )
+      return true
     if (answer !== undefined && sendCount === 1 && !isRouted) return false
-    const at = tasks.atOf(instant)
+    const at = tasks.toMonotonic(instant)
     const skewMs = latestWall(tasks, 0) - tasks.wallOffset
     const doneAt = outcome === 'done' ? undefined : answers.find(({ code }) => code === 'done')?.at
-    const until = heardUntil(history, sentAt, doneAt ?? ackAt ?? history.endedAt)
-    return at >= sentAt - skewMs - MOVED_MS && at <= until + skewMs + MOVED_MS
+    const until = latestDeliveryAt(history, sentAt, doneAt ?? ackAt ?? history.endedAt)
+    return at >= sentAt - skewMs - COLLISION_SHIFT_MS && at <= until + skewMs + COLLISION_SHIFT_MS
   })
 }
 
@@ -47,16 +52,16 @@ export function latestWall({ skews, wallOffset }: TaskHistory, at: number): numb
  * Whether a triggered run was lost with a disk before it was replicated or acknowledged. The retried trigger then
  * creates a different run, whereas a scheduled run would be repeated.
  */
-export function isLostByHand(history: MeshHistory, tasks: TaskHistory, attempt: Attempt): boolean {
+export function isLostManualRun(history: MeshHistory, tasks: TaskHistory, attempt: Attempt): boolean {
   const { runId, instant } = attempt
-  const story = attempt.story as MeshStory
-  if (story.ops.some(({ answer }) => answer?.run === runId)) return false
-  return isByHand(history, tasks, story, runId, instant) && wentWithItsDisk(history, attempt)
+  const taskLog = attempt.story as MeshTaskLog
+  if (taskLog.ops.some(({ answer }) => answer?.run === runId)) return false
+  return mayBeManualRun(history, tasks, taskLog, runId, instant) && mayBeLostWithDisk(history, attempt)
 }
 
 /** Whether a disk was lost before the attempt's outcome had to be replicated, or before any other node was running. */
-export function wentWithItsDisk(history: MeshHistory, { endedAt = 0 }: Attempt): boolean {
-  const until = keptBy(history, endedAt)
+export function mayBeLostWithDisk(history: MeshHistory, { endedAt = 0 }: Attempt): boolean {
+  const until = replicatedBy(history, endedAt)
   const nodes = new Set(history.starts.map(({ node }) => node))
   return history.starts.some(({ at, node, disk }) => {
     if (at < endedAt) return false

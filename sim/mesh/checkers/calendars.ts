@@ -7,8 +7,8 @@
  */
 
 import type { CronSchedule, EverySchedule } from '../../../src/model/task/schedule/schedule.ts'
-import { instantsOf } from '../../checkers/calendar.ts'
-import { offsetsBefore } from '../old-rules.ts'
+import { expectedOccurrences } from '../../checkers/calendar.ts'
+import { outdatedOffsets } from '../old-rules.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { latestWall } from './by-hand.ts'
 
@@ -16,15 +16,15 @@ export class Calendars {
   /** The occurrences according to current time zone data. */
   readonly instants: readonly number[]
   /** The calendars of hosts that used outdated time zone data until they were updated. */
-  readonly #others: readonly ReadonlySet<number>[]
+  readonly #outdatedCalendars: readonly ReadonlySet<number>[]
   readonly #shared: readonly number[]
 
   constructor(tasks: TaskHistory, schedule: CronSchedule | EverySchedule, after: number, upTo: number) {
-    this.instants = instantsOf(schedule, after, upTo)
+    this.instants = expectedOccurrences(schedule, after, upTo)
     const skewMs = latestWall(tasks, 0) - tasks.wallOffset
     const rules = tasks.oldRules.filter(({ rule }) => schedule.kind === 'cron' && schedule.tz === rule.tz)
-    this.#others = rules.map(({ rule, to }) => {
-      const old = instantsOf(schedule, after, upTo, offsetsBefore(rule))
+    this.#outdatedCalendars = rules.map(({ rule, to }) => {
+      const old = expectedOccurrences(schedule, after, upTo, outdatedOffsets(rule))
       const ends = to + tasks.wallOffset + skewMs
       // The next occurrence computed with the old data is stored, so it still runs after the update.
       const last = old.find(at => at >= ends) ?? Number.POSITIVE_INFINITY
@@ -35,28 +35,28 @@ export class Calendars {
   }
 
   get all(): ReadonlySet<number> {
-    return new Set([this.instants, ...this.#others].flatMap(each => [...each]))
+    return new Set([this.instants, ...this.#outdatedCalendars].flatMap(each => [...each]))
   }
 
-  get isOne(): boolean {
-    return this.#others.every(
+  get allAgree(): boolean {
+    return this.#outdatedCalendars.every(
       each => each.size === this.instants.length && this.instants.every(at => each.has(at)),
     )
   }
 
   isShared(instant: number): boolean {
-    return this.#others.every(each => each.has(instant))
+    return this.#outdatedCalendars.every(each => each.has(instant))
   }
 
   /**
    * Returns the shared occurrences before and after `instant`, if some run must happen between them. Returns undefined
    * otherwise, or if either is outside the computed interval.
    */
-  around(instant: number): readonly [number, number] | undefined {
+  enclosingShared(instant: number): readonly [number, number] | undefined {
     const before = this.#shared.findLast(at => at < instant)
     const after = this.#shared.find(at => at > instant)
     if (before === undefined || after === undefined) return undefined
-    const isIn = this.#others.every(each => [...each].some(at => at > before && at < after))
+    const isIn = this.#outdatedCalendars.every(each => [...each].some(at => at > before && at < after))
     return isIn ? [before, after] : undefined
   }
 }

@@ -9,30 +9,38 @@
  * Strict tasks have no exemptions. The retry of an already executed call is never an exemption.
  */
 
-import { UNDER_WAY_MS } from '../../checkers/story.ts'
+import { IN_FLIGHT_MS } from '../../checkers/story.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshOp, MeshStory } from '../tasks/mesh-op.ts'
+import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { guaranteeOf, told } from './task-story.ts'
-import { mostDown, ranWithin, reasonToRepeat, SEVERAL, wasBusy, wasDeaf, wereSeveralDown } from './trouble.ts'
+import { formatTimeline, guaranteeOf } from './task-story.ts'
+import {
+  explainRestart,
+  maxNodesDown,
+  QUORUM_LOSS_COUNT,
+  ranWithin,
+  wasOverloaded,
+  wasPartitionedOrPaused,
+  wereSeveralDown,
+} from './trouble.ts'
 
 /**
  * With one replica, a cancellation can be acknowledged while the run is in transit to another node. The abort follows
  * it.
  */
-const WAY_MS = 300
+const DISPATCH_TRANSIT_MS = 300
 
 export const cancel: MeshChecker = {
   name: 'cancel',
   check(history, plan, fail) {
-    for (const story of history.tasks?.stories.values() ?? []) {
-      if (story.loose) continue
-      for (const [at, op] of story.ops.entries()) {
+    for (const taskLog of history.tasks?.stories.values() ?? []) {
+      if (taskLog.hasConcurrentCalls) continue
+      for (const [at, op] of taskLog.ops.entries()) {
         const { answer, ackAt, method } = op
         if (ackAt === undefined || op.outcome !== 'done') continue
-        const holds = method === 'cancel' ? answer?.cancelled === true : method === 'pause'
-        const wayMs = plan.isKeptOnce === true ? WAY_MS : 0
-        if (holds) checkStarts(history, story, { op, wayMs }, at, fail)
+        const tookEffect = method === 'cancel' ? answer?.cancelled === true : method === 'pause'
+        const wayMs = plan.isKeptOnce === true ? DISPATCH_TRANSIT_MS : 0
+        if (tookEffect) checkStarts(history, taskLog, { op, wayMs }, at, fail)
       }
     }
   },
@@ -40,32 +48,32 @@ export const cancel: MeshChecker = {
 
 function checkStarts(
   history: MeshHistory,
-  story: MeshStory,
+  taskLog: MeshTaskLog,
   { op, wayMs }: { readonly op: MeshOp; readonly wayMs: number },
-  place: number,
+  opIndex: number,
   fail: (text: string) => void,
 ): void {
-  const from = (op.ackAt as number) + UNDER_WAY_MS + wayMs
+  const from = (op.ackAt as number) + IN_FLIGHT_MS + wayMs
   // A later call may legitimately reactivate the task.
-  const later = story.ops.slice(place + 1).find(({ method }) => method !== 'pause')
-  const to = Math.min(later?.sentAt ?? Number.POSITIVE_INFINITY, repeatedAt(story, op))
+  const later = taskLog.ops.slice(opIndex + 1).find(({ method }) => method !== 'pause')
+  const to = Math.min(later?.sentAt ?? Number.POSITIVE_INFINITY, rejectedCallRetriedAt(taskLog, op))
   const isFirm = op.answer?.firm === true
-  const isSettled = settledBefore(history, story, op)
-  for (const attempt of story.attempts) {
+  const isSettled = hasNoConcurrentChange(history, taskLog, op)
+  for (const attempt of taskLog.attempts) {
     const { startedAt, client, instant } = attempt
     if (startedAt <= from || startedAt >= to) continue
     // A pause does not affect runs that were due before it.
-    if (op.method === 'pause' && (history.tasks?.atOf(instant) ?? 0) <= from) continue
+    if (op.method === 'pause' && (history.tasks?.toMonotonic(instant) ?? 0) <= from) continue
     // The attempt was dispatched earlier and then aborted. An overloaded machine delays both messages.
-    if (attempt.abortReason === 'cancelled' && wasBusy(history, client, op.sentAt, startedAt)) continue
+    if (attempt.abortReason === 'cancelled' && wasOverloaded(history, client, op.sentAt, startedAt)) continue
     const reason =
-      guaranteeOf(story) !== 'at-least-once'
+      guaranteeOf(taskLog) !== 'at-least-once'
         ? undefined
-        : hasNotHeard(history, client, op.ackAt as number, startedAt)
+        : mayHaveMissedChange(history, client, op.ackAt as number, startedAt)
           ? 'cut off'
           : isFirm && isSettled
             ? undefined
-            : reasonToRepeat(history, {
+            : explainRestart(history, {
                 node: client,
                 since: op.sentAt,
                 settledAt: op.ackAt as number,
@@ -76,7 +84,7 @@ function checkStarts(
       continue
     }
     return fail(
-      `${attempt.runId} started on n${client} at ${seconds(startedAt)}, though a ${isFirm ? 'firm ' : ''}${op.method} was acknowledged at ${seconds(op.ackAt as number)}\n${told(history, story)}`,
+      `${attempt.runId} started on n${client} at ${seconds(startedAt)}, though a ${isFirm ? 'firm ' : ''}${op.method} was acknowledged at ${seconds(op.ackAt as number)}\n${formatTimeline(history, taskLog)}`,
     )
   }
 }
@@ -84,40 +92,42 @@ function checkStarts(
 /**
  * Whether the node is unreachable, or was unreachable at the acknowledgement and several nodes have been down since.
  */
-function hasNotHeard(history: MeshHistory, node: number, ackAt: number, at: number): boolean {
-  if (wasDeaf(history, node, at)) return true
-  return wasDeaf(history, node, ackAt) && mostDown(history, ackAt, at) >= SEVERAL
+function mayHaveMissedChange(history: MeshHistory, node: number, ackAt: number, at: number): boolean {
+  if (wasPartitionedOrPaused(history, node, at)) return true
+  return wasPartitionedOrPaused(history, node, ackAt) && maxNodesDown(history, ackAt, at) >= QUORUM_LOSS_COUNT
 }
 
 /** When a rejected call was retried and may have had an effect. Nodes do not remember a rejection, so the retry is a new request. */
-function repeatedAt(story: MeshStory, op: MeshOp): number {
+function rejectedCallRetriedAt(taskLog: MeshTaskLog, op: MeshOp): number {
   let first = Number.POSITIVE_INFINITY
-  for (const { method, outcome, sends, answers } of story.ops) {
+  for (const { method, outcome, sends, answers } of taskLog.ops) {
     if (method === 'pause' || method === 'cancel') continue
-    const isRefused = outcome !== undefined && !CARRIED_OUT.includes(outcome)
+    const isRejected = outcome !== undefined && !SUCCESS_CODES.includes(outcome)
     for (const { at } of sends.slice(1)) {
       if (at < op.sentAt || at >= first) continue
       const mayAct = answers.some(each => each.at >= at && each.code !== outcome && each.code !== 'NOT_OWNER')
-      if (isRefused && mayAct) first = at
+      if (isRejected && mayAct) first = at
     }
   }
   return first
 }
 
-const CARRIED_OUT = ['created', 'replaced', 'exists', 'done']
+const SUCCESS_CODES = ['created', 'replaced', 'exists', 'done']
 
 /**
  * Whether no concurrent change can override `op`. Such a change can come from a second owner, or from a node that
  * accepted a call without a quorum and is now down.
  */
-function settledBefore(history: MeshHistory, story: MeshStory, op: MeshOp): boolean {
-  const first = story.ops[0] as MeshOp
-  const sends = story.ops.flatMap(each => (each === op ? [] : each.sends))
+function hasNoConcurrentChange(history: MeshHistory, taskLog: MeshTaskLog, op: MeshOp): boolean {
+  const first = taskLog.ops[0] as MeshOp
+  const sends = taskLog.ops.flatMap(each => (each === op ? [] : each.sends))
   const ackAt = op.ackAt as number
   const isAway = ({ at, node }: MeshOp['sends'][number]): boolean =>
     at <= op.sentAt && wereSeveralDown(history, at) && !ranWithin(history, node, ackAt, ackAt)
   if (sends.some(isAway)) return false
-  return story.ops.every(each => !wasDeaf(history, each.answers.at(-1)?.node ?? 0, each.ackAt ?? 0))
-    ? !wasDeaf(history, op.answers.at(-1)?.node ?? 0, first.sentAt)
+  return taskLog.ops.every(
+    each => !wasPartitionedOrPaused(history, each.answers.at(-1)?.node ?? 0, each.ackAt ?? 0),
+  )
+    ? !wasPartitionedOrPaused(history, op.answers.at(-1)?.node ?? 0, first.sentAt)
     : false
 }

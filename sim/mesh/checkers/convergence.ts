@@ -13,19 +13,19 @@ export const convergence: MeshChecker = {
   name: 'convergence',
   check({ tasks }, _plan, fail) {
     if (tasks === undefined || tasks.inspections.length === 0) return
-    for (const [, why] of tasks.behind)
+    for (const [, why] of tasks.laggingRanges)
       fail(`not within the bound of one view, while users went on: ${why}`, 'liveness')
     // Recurring tasks keep running, so a change may be in flight during the final inspection.
-    const inTheEnd = unconverged(tasks.inspections, true)
-    const apartLater = unconverged(tasks.inspections, false, tasks.flow?.waiting)
-    for (const [range, why] of tasks.apart) {
-      const later = apartLater.has(range) ? 'nor later' : 'but later'
+    const inTheEnd = findUnconvergedRanges(tasks.inspections, true)
+    const stillDiverged = findUnconvergedRanges(tasks.inspections, false, tasks.flow?.waiting)
+    for (const [range, why] of tasks.unconvergedRanges) {
+      const later = stillDiverged.has(range) ? 'nor later' : 'but later'
       fail(
         `not within the bound after the views were at rest, ${later}: ${why}`,
-        apartLater.has(range) ? 'safety' : 'liveness',
+        stillDiverged.has(range) ? 'safety' : 'liveness',
       )
     }
-    for (const [range, why] of inTheEnd) if (!tasks.apart.has(range)) fail(`in the end ${why}`)
+    for (const [range, why] of inTheEnd) if (!tasks.unconvergedRanges.has(range)) fail(`in the end ${why}`)
   },
 }
 
@@ -35,7 +35,7 @@ const NONE: ReadonlySet<string> = new Set()
  * Returns the ranges that have not converged, each with a reason. With `isEnd`, it checks that non-replicas have no
  * records instead of comparing the replicas. The records of tasks in `waiting` may differ.
  */
-export function unconverged(
+export function findUnconvergedRanges(
   inspections: readonly Inspection[],
   isEnd = false,
   waiting = NONE,
@@ -48,28 +48,28 @@ export function unconverged(
   }
   const found = new Map<number, string>()
   for (const [range, each] of ranges) {
-    const why = apart(each, isEnd, waiting)
+    const why = describeDivergence(each, isEnd, waiting)
     if (why !== undefined) found.set(range, `range ${range}: ${why}`)
   }
   return found
 }
 
-function apart(
+function describeDivergence(
   stores: readonly Inspection[],
   isEnd: boolean,
   waiting: ReadonlySet<string>,
 ): string | undefined {
-  const acting = stores.filter(({ owns }) => owns)
-  if (acting.length !== 1) {
-    return acting.length === 0 ? 'nobody acts for it' : `${names(acting)} act for it`
+  const owners = stores.filter(({ owns }) => owns)
+  if (owners.length !== 1) {
+    return owners.length === 0 ? 'nobody acts for it' : `${names(owners)} act for it`
   }
   const left = stores.filter(({ isListed, records }) => !isListed && records.size > 0)
   if (isEnd && left.length > 0) return `${names(left)} are not listed, and still have records`
   const listed = stores.filter(({ isListed }) => isListed)
   if (listed.length === 0) return 'nobody is listed'
-  if (!acting.every(({ isListed }) => isListed)) return `${names(acting)} acts, and is not listed`
+  if (!owners.every(({ isListed }) => isListed)) return `${names(owners)} acts, and is not listed`
   if (isEnd) return undefined
-  const later = acting[0]?.waiting ?? NONE
+  const later = owners[0]?.waiting ?? NONE
   const first = listed[0] as Inspection
   for (const other of listed.slice(1)) {
     const ids = new Set([...first.records.keys(), ...other.records.keys()])

@@ -4,30 +4,30 @@
  * counted.
  */
 
-import { runsOf, UNDER_WAY_MS } from '../../checkers/story.ts'
+import { IN_FLIGHT_MS, runsOf } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshStory } from '../tasks/mesh-op.ts'
+import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { reasonForBoth } from './repetition.ts'
-import { hasCompleted, timeoutAt, told } from './task-story.ts'
-import { busyMs } from './trouble.ts'
+import { explainDuplicate } from './repetition.ts'
+import { formatTimeline, hasCompleted, timeoutAt } from './task-story.ts'
+import { overloadDelayMs } from './trouble.ts'
 
 /** Tolerance for the rounding of timers and start times. */
-const EARLY_MS = 2
+const ROUNDING_TOLERANCE_MS = 2
 
 export const duplicates: MeshChecker = {
   name: 'duplicates',
   check(history, _plan, fail) {
-    for (const story of history.tasks?.stories.values() ?? []) {
-      for (const attempts of runsOf(story).values()) {
+    for (const taskLog of history.tasks?.stories.values() ?? []) {
+      for (const attempts of runsOf(taskLog).values()) {
         history.count('runs')
         for (const [at, attempt] of attempts.entries()) {
           // Ignore attempts caused by the final shutdown.
           if (attempt.startedAt > history.endedAt) continue
           const earlier = attempts.slice(0, at)
-          const before = rivalOf(history, earlier, attempt)
-          if (before !== undefined) judge(history, story, before, attempt, earlier, fail)
+          const before = conflictingAttempt(history, earlier, attempt)
+          if (before !== undefined) checkDuplicate(history, taskLog, before, attempt, earlier, fail)
         }
       }
     }
@@ -38,7 +38,7 @@ export const duplicates: MeshChecker = {
  * Returns the earlier attempt that makes this one a duplicate: a completed attempt, or else the latest that had not
  * failed.
  */
-function rivalOf(
+function conflictingAttempt(
   history: MeshHistory,
   before: readonly Attempt[],
   { startedAt }: Attempt,
@@ -60,22 +60,22 @@ function rivalOf(
 function hasTimedOut(history: MeshHistory, attempt: Attempt, at: number): boolean {
   const { client, endedAt } = attempt
   const overAt = timeoutAt(attempt)
-  const wayMs = UNDER_WAY_MS + busyMs(history, client, attempt.startedAt, at)
-  return at >= overAt - EARLY_MS && (endedAt === undefined || endedAt >= overAt - wayMs)
+  const transitMs = IN_FLIGHT_MS + overloadDelayMs(history, client, attempt.startedAt, at)
+  return at >= overAt - ROUNDING_TOLERANCE_MS && (endedAt === undefined || endedAt >= overAt - transitMs)
 }
 
-function judge(
+function checkDuplicate(
   history: MeshHistory,
-  story: MeshStory,
+  taskLog: MeshTaskLog,
   before: Attempt,
   attempt: Attempt,
   earlier: readonly Attempt[],
   fail: (text: string) => void,
 ): void {
-  const reason = reasonForBoth(history, before, attempt, earlier)
+  const reason = explainDuplicate(history, before, attempt, earlier)
   const kind = hasCompleted(before) ? 'completed twice' : 'twice at once'
   if (reason !== undefined) return history.count(`duplicates, ${kind}: ${reason}`)
   fail(
-    `${attempt.runId} started on n${attempt.client} at ${seconds(attempt.startedAt)}; the attempt of ${seconds(before.startedAt)} on n${before.client} ${before.end === undefined ? 'still runs' : `is ${before.end}`}, and nothing was the matter\n${told(history, story)}`,
+    `${attempt.runId} started on n${attempt.client} at ${seconds(attempt.startedAt)}; the attempt of ${seconds(before.startedAt)} on n${before.client} ${before.end === undefined ? 'still runs' : `is ${before.end}`}, and nothing was the matter\n${formatTimeline(history, taskLog)}`,
   )
 }

@@ -10,79 +10,88 @@
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { RANGES } from '../engine-node.ts'
 import { PACED_MAX, PACED_RATE, PACED_TENANT_MAX } from '../flow/flow-handlers.ts'
-import type { FlowEntry, FlowHistory, FlowTask } from '../flow/flow-history.ts'
+import type { FlowHistory, FlowInvocation, FlowTask } from '../flow/flow-history.ts'
 import type { MeshHistory } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { clockCaughtUpAt } from './own-clock.ts'
-import { ownersOf, reasonForTwo } from './repetition.ts'
-import { told, wasSetAside } from './task-story.ts'
-import { linkFaultsOf, ranWithin, wasBusy } from './trouble.ts'
+import { explainSplitBrain, ownersOf } from './repetition.ts'
+import { formatTimeline, hasPoisonRun } from './task-story.ts'
+import { linkFaultsOf, ranWithin, wasOverloaded } from './trouble.ts'
 
 /** A task may wait this long behind other runs of its handler. */
-const TAIL_MS = 60_000
+const QUEUE_WAIT_MS_MAX = 60_000
 /** A handler that started nothing for this long has no backlog. */
 const IDLE_MS = 25_000
 /** A node without a majority may use its remaining permits for this long. */
-const LENT_MS = 3000
+const PERMIT_LEASE_MS = 3000
 /** A node reports its starts to the limit coordinator within this time. */
-const REPORTED_MS = 500
+const REPORT_DELAY_MS = 500
 
 export const flow: MeshChecker = {
   name: 'flow',
   check(history, _plan, fail) {
-    const seen = history.tasks?.flow
-    if (seen === undefined) return
-    for (const tenant of new Set(seen.tasks.map(task => task.tenant))) {
-      const tasks = seen.tasks.filter(task => task.handler === 'sequence' && task.tenant === tenant)
-      for (const text of overtaken(history, seen, tasks)) fail(text)
+    const flowHistory = history.tasks?.flow
+    if (flowHistory === undefined) return
+    for (const tenant of new Set(flowHistory.tasks.map(task => task.tenant))) {
+      const tasks = flowHistory.tasks.filter(task => task.handler === 'sequence' && task.tenant === tenant)
+      for (const text of orderViolations(history, flowHistory, tasks)) fail(text)
     }
-    for (const text of tooMany(history, seen)) fail(text)
-    for (const text of tooSoon(history, seen)) fail(text)
-    for (const { story, handler } of seen.tasks) {
-      const { ackAt = Number.POSITIVE_INFINITY, outcome } = story.ops[0] ?? {}
+    for (const text of concurrencyViolations(history, flowHistory)) fail(text)
+    for (const text of rateViolations(history, flowHistory)) fail(text)
+    for (const { story: taskLog, handler } of flowHistory.tasks) {
+      const { ackAt = Number.POSITIVE_INFINITY, outcome } = taskLog.ops[0] ?? {}
       const due = Math.max(ackAt, clockCaughtUpAt(history))
-      const activeAt = seen.entries.findLast(entry => entry.handler === handler)?.at ?? 0
-      const isOverdue = due < history.endedAt - TAIL_MS || Math.max(due, activeAt) < history.endedAt - IDLE_MS
-      const isWanted = (outcome === 'created' || outcome === 'exists') && isOverdue
-      const entries = seen.entries.filter(({ taskId }) => taskId === story.id)
-      if (!isWanted || entries.some(({ isCompleted }) => isCompleted) || wasSetAside(history, story)) continue
-      fail(`${story.id} of ${handler} was not carried out\n${toldOf(history, seen, [story.id])}`)
+      const activeAt = flowHistory.entries.findLast(entry => entry.handler === handler)?.at ?? 0
+      const isOverdue =
+        due < history.endedAt - QUEUE_WAIT_MS_MAX || Math.max(due, activeAt) < history.endedAt - IDLE_MS
+      const mustHaveRun = (outcome === 'created' || outcome === 'exists') && isOverdue
+      const entries = flowHistory.entries.filter(({ taskId }) => taskId === taskLog.id)
+      if (!mustHaveRun || entries.some(({ isCompleted }) => isCompleted) || hasPoisonRun(history, taskLog))
+        continue
+      fail(
+        `${taskLog.id} of ${handler} was not carried out\n${formatFlowTimeline(history, flowHistory, [taskLog.id])}`,
+      )
     }
   },
 }
 
-function* overtaken(history: MeshHistory, seen: FlowHistory, tasks: readonly FlowTask[]): Iterable<string> {
-  const entriesOf = (id: string): FlowEntry[] => seen.entries.filter(({ taskId }) => taskId === id)
+function* orderViolations(
+  history: MeshHistory,
+  flowHistory: FlowHistory,
+  tasks: readonly FlowTask[],
+): Iterable<string> {
+  const entriesOf = (id: string): FlowInvocation[] =>
+    flowHistory.entries.filter(({ taskId }) => taskId === id)
   const ends = new Map(
     tasks.map(({ story: { id } }) => {
       const completed = entriesOf(id).filter(({ isCompleted }) => isCompleted)
       return [id, Math.min(...completed.map(({ endedAt }) => endedAt))]
     }),
   )
-  for (const [at, { story, tenant }] of tasks.entries()) {
-    const sentAt = story.ops[0]?.sentAt ?? 0
-    for (const entry of entriesOf(story.id)) {
+  for (const [at, { story: taskLog, tenant }] of tasks.entries()) {
+    const sentAt = taskLog.ops[0]?.sentAt ?? 0
+    for (const entry of entriesOf(taskLog.id)) {
       history.count('attempts in order')
       const before = tasks.slice(0, at).find(({ story: each }) => {
         const { ackAt = Number.POSITIVE_INFINITY, outcome } = each.ops[0] ?? {}
         return outcome === 'created' && ackAt <= sentAt && (ends.get(each.id) as number) > entry.at
       })
-      if (before === undefined || wasSetAside(history, before.story)) continue
+      if (before === undefined || hasPoisonRun(history, before.story)) continue
       const id = before.story.id
       const since = before.story.ops[0]?.sentAt ?? 0
       const nodes = [entry, ...entriesOf(id)].map(({ node }) => node)
       const owners = ownersOf(history, rangeOf(id, RANGES), since, entry.at)
       const isStrict = before.story.ops[0]?.spec?.policy.guarantee === 'exactly-once'
-      const reason = isStrict ? undefined : reasonForTwo(history, [...nodes, ...owners], since, entry.at)
+      const reason = isStrict ? undefined : explainSplitBrain(history, [...nodes, ...owners], since, entry.at)
       history.count(`overtaken: ${reason ?? 'no reason'}`)
       if (reason !== undefined) continue
-      yield `${story.id} of ${tenant} began at ${seconds(entry.at)} on n${entry.node}, and ${id}, which is before it, had not completed\n${toldOf(history, seen, [id, story.id])}`
+      yield `${taskLog.id} of ${tenant} began at ${seconds(entry.at)} on n${entry.node}, and ${id}, which is before it, had not completed\n${formatFlowTimeline(history, flowHistory, [id, taskLog.id])}`
     }
   }
 }
 
-function* tooMany(history: MeshHistory, seen: FlowHistory): Iterable<string> {
-  const paced = seen.entries.filter(({ handler }) => handler === 'paced')
+function* concurrencyViolations(history: MeshHistory, flowHistory: FlowHistory): Iterable<string> {
+  const paced = flowHistory.entries.filter(({ handler }) => handler === 'paced')
   for (const [at, entry] of paced.entries()) {
     const others = paced.slice(0, at).filter(({ endedAt, lostAt }) => endedAt > entry.at && lostAt > entry.at)
     const together = [...others, entry].filter(each => isCounted(history, each, entry, entry.at))
@@ -90,58 +99,64 @@ function* tooMany(history: MeshHistory, seen: FlowHistory): Iterable<string> {
     history.count('runs under limits')
     if (together.length <= PACED_MAX && ofTenant.length <= PACED_TENANT_MAX) continue
     const ids = together.map(({ taskId }) => taskId)
-    yield `${together.length} runs under a limit of ${PACED_MAX}, ${ofTenant.length} of tenant ${entry.tenant}, at ${seconds(entry.at)}\n${toldOf(history, seen, ids)}`
+    yield `${together.length} runs under a limit of ${PACED_MAX}, ${ofTenant.length} of tenant ${entry.tenant}, at ${seconds(entry.at)}\n${formatFlowTimeline(history, flowHistory, ids)}`
   }
 }
 
-function* tooSoon(history: MeshHistory, seen: FlowHistory): Iterable<string> {
+function* rateViolations(history: MeshHistory, flowHistory: FlowHistory): Iterable<string> {
   const { max, periodMs } = PACED_RATE
-  const paced = seen.entries.filter(({ handler }) => handler === 'paced')
+  const paced = flowHistory.entries.filter(({ handler }) => handler === 'paced')
   for (const [at, entry] of paced.entries()) {
     const recent = paced
       .slice(0, at + 1)
       .filter(
         each =>
           each.at + periodMs > entry.at &&
-          isCounted(history, each, entry, Math.min(entry.at, each.at + REPORTED_MS)),
+          isCounted(history, each, entry, Math.min(entry.at, each.at + REPORT_DELAY_MS)),
       )
     if (recent.length <= max) continue
     const ids = recent.map(({ taskId }) => taskId)
-    yield `${recent.length} runs began until ${seconds(entry.at)}, under a rate of ${max} in ${periodMs} ms\n${toldOf(history, seen, ids)}`
+    yield `${recent.length} runs began until ${seconds(entry.at)}, under a rate of ${max} in ${periodMs} ms\n${formatFlowTimeline(history, flowHistory, ids)}`
   }
 }
 
 /** Whether `run` counts against the limit when `next` starts. The nodes of `run` must have stayed reachable up to `until`. */
-function isCounted(history: MeshHistory, run: FlowEntry, next: FlowEntry, until: number): boolean {
+function isCounted(history: MeshHistory, run: FlowInvocation, next: FlowInvocation, until: number): boolean {
   const nodes = [
     run.node,
     ...ownersOf(history, rangeOf(run.taskId, RANGES), run.at, run.at).filter(node =>
-      ranWithin(history, node, run.at - REPORTED_MS, run.at),
+      ranWithin(history, node, run.at - REPORT_DELAY_MS, run.at),
     ),
   ]
-  if (history.ends.some(({ at, node }) => nodes.includes(node) && at >= run.at - REPORTED_MS && at <= until))
+  if (
+    history.ends.some(({ at, node }) => nodes.includes(node) && at >= run.at - REPORT_DELAY_MS && at <= until)
+  )
     return false
   const members = history.views.findLast(({ at, node }) => node === run.node && at <= run.at)?.view.stores
   const isPair = new Set(members?.map(({ node }) => node)).size === 2
-  if (isPair && run.node !== next.node && reasonForTwo(history, nodes, run.at, next.at) !== undefined)
+  if (isPair && run.node !== next.node && explainSplitBrain(history, nodes, run.at, next.at) !== undefined)
     return false
   // A stalled process starts a run long after it received the permit.
-  const wasStalled = history.strikes.some(
+  const wasStalled = history.injectedFaults.some(
     ({ fault, nodes: struck, from, to }) =>
       fault === 'pause' &&
       struck.some(node => nodes.includes(node)) &&
       from <= until &&
-      to + REPORTED_MS >= run.at,
+      to + REPORT_DELAY_MS >= run.at,
   )
-  if (wasStalled || nodes.some(node => wasBusy(history, node, run.at, until))) return false
+  if (wasStalled || nodes.some(node => wasOverloaded(history, node, run.at, until))) return false
   return !nodes.some(node =>
     linkFaultsOf(history, node).some(
-      ({ from, to }) => from <= until && to >= run.at && run.at <= from + LENT_MS,
+      ({ from, to }) => from <= until && to >= run.at && run.at <= from + PERMIT_LEASE_MS,
     ),
   )
 }
 
-function toldOf(history: MeshHistory, { entries, tasks }: FlowHistory, ids: readonly string[]): string {
+function formatFlowTimeline(
+  history: MeshHistory,
+  { entries, tasks }: FlowHistory,
+  ids: readonly string[],
+): string {
   const lines = entries
     .filter(({ taskId }) => ids.includes(taskId))
     .flatMap(({ taskId, node, attempt, at, endedAt, isCompleted }) => [
@@ -152,8 +167,8 @@ function toldOf(history: MeshHistory, { entries, tasks }: FlowHistory, ids: read
     ])
   return ids
     .map((id, i) => {
-      const story = tasks.find(task => task.story.id === id)?.story
-      return story === undefined ? '' : told(history, story, i === 0 ? lines : [])
+      const taskLog = tasks.find(task => task.story.id === id)?.story
+      return taskLog === undefined ? '' : formatTimeline(history, taskLog, i === 0 ? lines : [])
     })
     .join('\n')
 }

@@ -5,7 +5,7 @@
 
 import { type MeshChecker, seconds } from './checker.ts'
 
-export const founding: MeshChecker = {
+export const singleBootstrap: MeshChecker = {
   name: 'founding',
   check(history, _plan, fail) {
     const first = history.founded[0]

@@ -3,7 +3,7 @@
  * sizes are sampled, so every entry is either leaked or deliberately retained.
  */
 
-import type { Hour } from '../tasks/task-history.ts'
+import type { HourlySample } from '../tasks/task-history.ts'
 
 /** Minimum number of hourly samples of one process that can distinguish a leak from noise. */
 export const HOURS_MIN = 5
@@ -11,25 +11,25 @@ export const HOURS_MIN = 5
 const GROWTH_MAX = 10
 
 /** Collections that are allowed to grow throughout a simulation. */
-const KEPT: readonly RegExp[] = [
+const ALLOWED_TO_GROW: readonly RegExp[] = [
   // Recent results and the request log are bounded by count and age.
-  /^(History|MeshRequests|RequestSpans)\b/,
+  /^(RecentResults|MeshRequestLog|RequestSpans)\b/,
   // A range's version vector retains every process that has written to it (docs/internals/replication.md).
-  /^(Actors|Context|OwnChanges)\b/,
+  /^(Actors|Context|LocalChanges)\b/,
   // Recent process starts are bounded at 1000 in total and 16 per member.
   /^Starts\.#past$|\bhello\.starts$/,
   // Former replica lists are retained for two days after they are retired.
-  /^FormerLists\b/,
+  /^FormerReplicaSets\b/,
 ]
 
 /** Returns a message for each collection that appears to leak. */
-export function hourlyGrowth(hours: readonly Hour[]): string[] {
-  return [...longLives(hours)].flatMap(([life, own]) => {
+export function findLeaks(hours: readonly HourlySample[]): string[] {
+  return [...longLivedProcesses(hours)].flatMap(([life, own]) => {
     const names = new Set(own.flatMap(({ collections }) => [...collections.keys()]))
     return [...names].flatMap(name => {
       const counts = own.map(({ collections }) => collections.get(name) ?? 0)
-      const isKept = KEPT.some(kept => kept.test(name))
-      return isKept || !grows(counts)
+      const mayGrow = ALLOWED_TO_GROW.some(pattern => pattern.test(name))
+      return mayGrow || !grows(counts)
         ? []
         : [`${life} has more ${name} from hour to hour: ${counts.join(' ')}`]
     })
@@ -37,7 +37,7 @@ export function hourlyGrowth(hours: readonly Hour[]): string[] {
 }
 
 /** Groups the samples by process, omitting processes with too few samples. */
-export function longLives(hours: readonly Hour[]): Map<string, Hour[]> {
+export function longLivedProcesses(hours: readonly HourlySample[]): Map<string, HourlySample[]> {
   const lives = Map.groupBy(hours, ({ node, boot }) => `n${node} in its life ${boot}`)
   return new Map([...lives].filter(([, own]) => own.length >= HOURS_MIN))
 }

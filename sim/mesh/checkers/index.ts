@@ -10,12 +10,12 @@ import { duplicates } from './duplicates.ts'
 import { durability } from './durability.ts'
 import { falseAlarm } from './false-alarm.ts'
 import { flow } from './flow.ts'
-import { founding } from './founding.ts'
+import { singleBootstrap } from './founding.ts'
 import { keys } from './keys.ts'
 import { limits } from './limits.ts'
 import { oneView } from './one-view.ts'
 import { pastRuns } from './past-runs.ts'
-import { quiet } from './quiet.ts'
+import { noLeakedTimers } from './quiet.ts'
 import { recurrence } from './recurrence.ts'
 import { requests } from './requests.ts'
 import { sagas } from './sagas.ts'
@@ -49,6 +49,6 @@ export const TASK_CHECKERS: readonly MeshChecker[] = [
 
 /** Returns all checkers. An alarm about a member is false if the member has been healthy for `windowMs`. */
 export function meshCheckers(windowMs: number): MeshChecker[] {
-  const ofMembership = [founding, boots, viewIds, falseAlarm(windowMs), oneView, quiet]
+  const ofMembership = [singleBootstrap, boots, viewIds, falseAlarm(windowMs), oneView, noLeakedTimers]
   return [...ofMembership, ...TASK_CHECKERS]
 }

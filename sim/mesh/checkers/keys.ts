@@ -6,16 +6,16 @@
 import { runsOf } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { guaranteeOf, told } from './task-story.ts'
+import { formatTimeline, guaranteeOf } from './task-story.ts'
 
 export const keys: MeshChecker = {
   name: 'keys',
   check(history, _plan, fail) {
     const { tasks } = history
     if (tasks === undefined) return
-    for (const story of tasks.stories.values()) {
-      if (!story.loose || guaranteeOf(story) === 'at-least-once') continue
-      const runs = [...runsOf(story).values()]
+    for (const taskLog of tasks.stories.values()) {
+      if (!taskLog.hasConcurrentCalls || guaranteeOf(taskLog) === 'at-least-once') continue
+      const runs = [...runsOf(taskLog).values()]
       for (const [index, attempts] of runs.entries()) {
         history.count('runs of strict keys')
         const next = runs[index + 1]?.[0]
@@ -27,7 +27,7 @@ export const keys: MeshChecker = {
         const since = Math.min(last.startedAt, reported?.at ?? last.startedAt)
         if (tasks.highestWall(next.startedAt) >= tasks.lowestWall(since, next.startedAt) + keyTtlMs) continue
         fail(
-          `${next.runId} started at ${seconds(next.startedAt)}, while ${last.runId} held the key until ${seconds(since + keyTtlMs)}\n${told(history, story)}`,
+          `${next.runId} started at ${seconds(next.startedAt)}, while ${last.runId} held the key until ${seconds(since + keyTtlMs)}\n${formatTimeline(history, taskLog)}`,
         )
       }
     }

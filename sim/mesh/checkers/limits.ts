@@ -5,7 +5,7 @@
 
 import type { MeshHistory } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { hourlyGrowth } from './hourly-growth.ts'
+import { findLeaks } from './hourly-growth.ts'
 
 /** An idle node has about five timers, whatever the size of the mesh. */
 const TIMERS_MAX = 25
@@ -18,7 +18,7 @@ const RUNNING_MAX = 100
  */
 const QUEUED_MAX = RUNNING_MAX + 100
 /** Time that a node may take to notice free disk space. It polls once per second. */
-const SPACE_MS = 1500
+const SPACE_DETECTION_MS = 1500
 
 export const limits: MeshChecker = {
   name: 'limits',
@@ -36,27 +36,27 @@ export const limits: MeshChecker = {
       if (withoutWorker.length > 0)
         fail(`${name} finds nobody for runs of ${withoutWorker.join(' ')}`, 'liveness')
     }
-    for (const [node, [first, last]] of ends(history)) {
+    for (const [node, [first, last]] of firstAndLastSamples(history)) {
       const more = last.timers - first.timers
-      history.most('timers at rest max', last.timers)
+      history.recordMax('timers at rest max', last.timers)
       if (more > GROWTH_MAX)
         fail(`n${node} has ${more} timers more than ${seconds(last.at - first.at)} ago, and nothing happened`)
     }
-    for (const growth of hourlyGrowth(history.tasks?.hours ?? [])) fail(growth)
+    for (const growth of findLeaks(history.tasks?.hours ?? [])) fail(growth)
   },
 }
 
 /** Whether the node's disk was full too recently for the node to have recovered. */
-function wasFull({ strikes }: MeshHistory, node: number, at: number): boolean {
+function wasFull({ injectedFaults: strikes }: MeshHistory, node: number, at: number): boolean {
   return strikes.some(
-    ({ fault, nodes, to }) => fault === 'disk-full' && nodes.includes(node) && to > at - SPACE_MS,
+    ({ fault, nodes, to }) => fault === 'disk-full' && nodes.includes(node) && to > at - SPACE_DETECTION_MS,
   )
 }
 
 type Gauges = NonNullable<MeshHistory['tasks']>['gauges']
 
 /** Returns the first and last resource sample of each node. */
-function ends(history: MeshHistory): Map<number, readonly [Gauges[number], Gauges[number]]> {
+function firstAndLastSamples(history: MeshHistory): Map<number, readonly [Gauges[number], Gauges[number]]> {
   const found = new Map<number, readonly [Gauges[number], Gauges[number]]>()
   for (const gauge of history.tasks?.gauges ?? [])
     found.set(gauge.node, [found.get(gauge.node)?.[0] ?? gauge, gauge])

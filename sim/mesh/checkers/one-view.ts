@@ -7,7 +7,7 @@ import type { MemberState, MemberView } from '../../../src/protocols/membership/
 import { type MeshChecker, seconds } from './checker.ts'
 
 /** Time within which all nodes learn of a restart. */
-const SETTLED_MS = 5000
+const RESTART_PROPAGATION_MS = 5000
 
 export const oneView: MeshChecker = {
   name: 'one-view',
@@ -18,7 +18,7 @@ export const oneView: MeshChecker = {
     }
     // A graceful restart waits for its handlers, so it can finish after the fault phase has ended.
     const restarts = history.ends.filter(({ isOrderly, at }) => isOrderly === true && at < history.endedAt)
-    const restsAt = Math.max(history.restsAt, ...restarts.map(({ at }) => at + SETTLED_MS))
+    const restsAt = Math.max(history.stableFrom, ...restarts.map(({ at }) => at + RESTART_PROPAGATION_MS))
     const latest = new Map<number, MemberView>()
     for (const { at, node, view } of history.views) {
       const before = latest.get(node)

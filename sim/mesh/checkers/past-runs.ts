@@ -8,13 +8,13 @@ import type { Attempt } from '../../history.ts'
 import { AUDIT_HANDLERS } from '../audit/audit-handlers.ts'
 import { FLOW_HANDLERS } from '../flow/flow-handlers.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshStory } from '../tasks/mesh-op.ts'
+import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import { TIMED_HANDLER } from '../timing/timing-history.ts'
-import { wentWithItsDisk } from './by-hand.ts'
+import { mayBeLostWithDisk } from './by-hand.ts'
 import type { MeshChecker } from './checker.ts'
-import { keptBy } from './repetition.ts'
-import { isOfSteps } from './steps.ts'
-import { hasCompleted, told } from './task-story.ts'
+import { replicatedBy } from './repetition.ts'
+import { isWorkflowRun } from './steps.ts'
+import { formatTimeline, hasCompleted } from './task-story.ts'
 
 export const pastRuns: MeshChecker = {
   name: 'past-runs',
@@ -31,39 +31,45 @@ export const pastRuns: MeshChecker = {
       seen.add(end)
       if (endedAt === null || endedAt > before) fail(`${id} ended at ${endedAt}, and stands behind ${before}`)
       before = endedAt ?? before
-      if (isOfSteps(run) || FLOW_HANDLERS.includes(run.name) || run.name === TIMED_HANDLER) continue
+      if (isWorkflowRun(run) || FLOW_HANDLERS.includes(run.name) || run.name === TIMED_HANDLER) continue
       if (AUDIT_HANDLERS.includes(run.name)) continue
       const states = listed.get(id)
       if (states === undefined) listed.set(id, new Set([state]))
       else states.add(state)
     }
-    const had = new Set<string>()
-    for (const story of tasks.stories.values()) {
-      const runs = new Map(runsOf(story))
+    const startedRuns = new Set<string>()
+    for (const taskLog of tasks.stories.values()) {
+      const runs = new Map(runsOf(taskLog))
       for (const [run, own] of runs) {
-        had.add(run)
-        const before = ofFirstLife(run)
+        startedRuns.add(run)
+        const before = withoutGeneration(run)
         const attempts = before === run ? own : [...own, ...(runs.get(before) ?? [])]
         const states = listed.get(run)
         listed.delete(run)
         if (states?.has('completed') === true && !attempts.some(mayHaveCompleted))
-          fail(`${run} is listed as completed, and no handler completed it\n${told(history, story)}`)
+          fail(
+            `${run} is listed as completed, and no handler completed it\n${formatTimeline(history, taskLog)}`,
+          )
         const done = attempts.find(hasCompleted)
         const why = tasks.explanations.get(run)
         if (why !== undefined) history.count('explained runs')
-        const isTold = why?.verdict === 'ran' && why.reasons[0]?.code === 'completed'
+        const isExplainedAsCompleted = why?.verdict === 'ran' && why.reasons[0]?.code === 'completed'
         // Recurring tasks keep running, so a run may have finished after the history was read.
-        const isWrong = isTold ? !attempts.some(mayHaveCompleted) : states?.has('completed') === true
+        const isWrong = isExplainedAsCompleted
+          ? !attempts.some(mayHaveCompleted)
+          : states?.has('completed') === true
         if (why !== undefined && isWrong)
-          fail(`${run} is explained as ${why.verdict}, ${why.reasons[0]?.text}\n${told(history, story)}`)
-        if (states === undefined && done !== undefined && isKnown(history, done)) {
+          fail(
+            `${run} is explained as ${why.verdict}, ${why.reasons[0]?.text}\n${formatTimeline(history, taskLog)}`,
+          )
+        if (states === undefined && done !== undefined && mustBeRecorded(history, done)) {
           history.count('past runs missing')
-          fail(`${run} completed, and is not listed\n${told(history, story)}`)
+          fail(`${run} completed, and is not listed\n${formatTimeline(history, taskLog)}`)
         }
       }
     }
     for (const [run, states] of listed)
-      if (states.has('completed') && !had.has(ofFirstLife(run)))
+      if (states.has('completed') && !startedRuns.has(withoutGeneration(run)))
         fail(`${run} is listed as completed, and no handler had it`)
     history.count('past runs', tasks.pastRuns.length)
   },
@@ -73,7 +79,7 @@ export const pastRuns: MeshChecker = {
  * Removes the generation from a run ID. A handler receives this form if the owner did not yet know that the task ID had
  * been used before.
  */
-function ofFirstLife(run: string): string {
+function withoutGeneration(run: string): string {
   return run.replace(/~\d+@/, '@')
 }
 
@@ -83,12 +89,12 @@ function mayHaveCompleted({ end }: Attempt): boolean {
 }
 
 /** Whether the attempt's outcome must have reached the owner and been replicated. */
-function isKnown(history: MeshHistory, attempt: Attempt): boolean {
+function mustBeRecorded(history: MeshHistory, attempt: Attempt): boolean {
   const { client, endedAt = 0, abortReason } = attempt
-  const until = keptBy(history, endedAt)
+  const until = replicatedBy(history, endedAt)
   if (abortReason !== undefined || until > history.endedAt) return false
   const died = history.ends.some(({ node, at }) => node === client && at >= attempt.startedAt && at <= until)
   // Cancelling or replacing the task may have ended the run first.
-  const changes = (attempt.story as MeshStory).ops.filter(({ method }) => method !== 'trigger')
-  return !died && !wentWithItsDisk(history, attempt) && changes.length <= 1
+  const changes = (attempt.story as MeshTaskLog).ops.filter(({ method }) => method !== 'trigger')
+  return !died && !mayBeLostWithDisk(history, attempt) && changes.length <= 1
 }

@@ -5,17 +5,17 @@ import { FLOW_HANDLERS } from '../flow/flow-handlers.ts'
 import type { MeshHistory } from '../history.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { TIMED_HANDLER } from '../timing/timing-history.ts'
-import { HANDED_MS } from './repetition.ts'
-import { setAsideRuns } from './task-story.ts'
-import { wasShaken } from './trouble.ts'
+import { FORWARDING_MS_MAX } from './repetition.ts'
+import { poisonRuns } from './task-story.ts'
+import { mayHaveSplitBrain } from './trouble.ts'
 
 export function isPoison(history: MeshHistory, runId: string): boolean {
-  return setAsideRuns(history).some(({ id }) => id === runId)
+  return poisonRuns(history).some(({ id }) => id === runId)
 }
 
 /** Describes each run that the history lists as poison without cause. */
 export function* unfoundedPoison(history: MeshHistory, tasks: TaskHistory): Iterable<string> {
-  for (const run of setAsideRuns(history)) {
+  for (const run of poisonRuns(history)) {
     const starts = startsOf(tasks, run)
     if (starts === undefined) continue
     history.count('poison runs')
@@ -23,13 +23,13 @@ export function* unfoundedPoison(history: MeshHistory, tasks: TaskHistory): Iter
       yield `${run.id} failed as poison, but its handler was never invoked`
       continue
     }
-    const since = Math.min(tasks.atOf(run.scheduledAt), ...starts) - HANDED_MS
+    const since = Math.min(tasks.toMonotonic(run.scheduledAt), ...starts) - FORWARDING_MS_MAX
     const crashes = history.ends.filter(
       ({ at, node, isOrderly }) => isOrderly !== true && noticedAt(history, node, at) >= since,
     ).length
     const wasUnreachable =
-      wasShaken(history, since, history.endedAt) ||
-      history.strikes.some(({ fault, to }) => fault === 'busy-machine' && to >= since)
+      mayHaveSplitBrain(history, since, history.endedAt) ||
+      history.injectedFaults.some(({ fault, to }) => fault === 'busy-machine' && to >= since)
     if (crashes < 2 && !wasUnreachable) yield `${run.id} failed as poison after ${crashes} crashes`
   }
 }

@@ -2,7 +2,7 @@
 
 import type { MeshChecker } from './checker.ts'
 
-export const quiet: MeshChecker = {
+export const noLeakedTimers: MeshChecker = {
   name: 'quiet',
   check(history, _plan, fail) {
     if (history.timersLeft > 0) fail(`${history.timersLeft} timers ran on after an orderly stop`)

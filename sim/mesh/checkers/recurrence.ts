@@ -9,39 +9,48 @@ import type { CronSchedule, EverySchedule } from '../../../src/model/task/schedu
 import { runsOf } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshOp, MeshStory } from '../tasks/mesh-op.ts'
+import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
-import { isByHand, latestWall } from './by-hand.ts'
+import { latestWall, mayBeManualRun } from './by-hand.ts'
 import { Calendars } from './calendars.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { mayBeOver, TAIL_MS } from './durability.ts'
-import { reasonForTwo } from './repetition.ts'
-import { guaranteeOf, type Holding, holdingOf, setAsideRuns, told, unknownRunsOf } from './task-story.ts'
-import { LATE_MS_MAX, MOVED_MS, SETTLE_MS } from './timeliness.ts'
-import { wasTroubled } from './trouble.ts'
+import { END_MARGIN_MS, mayHaveFinished } from './durability.ts'
+import { explainSplitBrain } from './repetition.ts'
+import {
+  type FinalTaskState,
+  finalStateOf,
+  formatTimeline,
+  guaranteeOf,
+  poisonRuns,
+  unknownRunsOf,
+} from './task-story.ts'
+import { COLLISION_SHIFT_MS, LATE_MS_MAX, SETTLE_MS } from './timeliness.ts'
+import { hadAnyFault } from './trouble.ts'
 
 /** Longest time for which a range can have no owner. It bounds the number of occurrences to catch up. */
-const AWAY_MS_MAX = 300_000
+const OUTAGE_MS_MAX = 300_000
 
 export const recurrence: MeshChecker = {
   name: 'recurrence',
   check(history, _plan, fail) {
     const { tasks } = history
     if (tasks === undefined) return
-    for (const story of tasks.stories.values()) {
-      if (story.loose || story.parent !== undefined) continue
+    for (const taskLog of tasks.stories.values()) {
+      if (taskLog.hasConcurrentCalls || taskLog.parent !== undefined) continue
       const found =
-        invented(history, tasks, story) ?? missed(history, tasks, story) ?? tooMany(history, tasks, story)
-      if (found !== undefined) fail(`${found}\n${told(history, story)}`)
+        findExtraRun(history, tasks, taskLog) ??
+        findMissedOccurrence(history, tasks, taskLog) ??
+        findExcessRuns(history, tasks, taskLog)
+      if (found !== undefined) fail(`${found}\n${formatTimeline(history, taskLog)}`)
     }
   },
 }
 
 /** Reports a scheduled run whose time is not an occurrence in any calendar. */
-function invented(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
-  const specs = story.ops.flatMap(op => (op.spec === undefined ? [] : [{ ...op.spec, op }]))
+function findExtraRun(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
+  const specs = taskLog.ops.flatMap(op => (op.spec === undefined ? [] : [{ ...op.spec, op }]))
   if (!specs.some(({ schedule }) => schedule.kind !== 'at')) return undefined
-  const upTo = latestWall(tasks, history.endedAt) + MOVED_MS
+  const upTo = latestWall(tasks, history.endedAt) + COLLISION_SHIFT_MS
   const known = new Set<number>()
   for (const { schedule, madeAtWall, op } of specs) {
     if (schedule.kind === 'at') {
@@ -55,10 +64,10 @@ function invented(history: MeshHistory, tasks: TaskHistory, story: MeshStory): s
     for (const instant of new Calendars(tasks, schedule, since, upTo).all) known.add(instant)
   }
   // A replacement schedule shifts an occurrence that would collide with an existing run.
-  const moved = specs.length > 1 ? MOVED_MS : 0
-  for (const [runId, [first]] of runsOf(story)) {
+  const moved = specs.length > 1 ? COLLISION_SHIFT_MS : 0
+  for (const [runId, [first]] of runsOf(taskLog)) {
     const { instant } = first as Attempt
-    if (isByHand(history, tasks, story, runId, instant)) continue
+    if (mayBeManualRun(history, tasks, taskLog, runId, instant)) continue
     let isKnown = false
     for (let by = 0; by <= moved; by++) isKnown ||= known.has(instant - by)
     if (!isKnown)
@@ -68,49 +77,55 @@ function invented(history: MeshHistory, tasks: TaskHistory, story: MeshStory): s
 }
 
 /** Reports an occurrence of the final schedule that never ran. */
-function missed(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
-  const holding = recurringOf(history, story)
-  if (holding === undefined) return undefined
-  const { op, ackAt, resumedAt, isPaused, schedule } = holding
+function findMissedOccurrence(
+  history: MeshHistory,
+  tasks: TaskHistory,
+  taskLog: MeshTaskLog,
+): string | undefined {
+  const finalState = recurringOf(history, taskLog)
+  if (finalState === undefined) return undefined
+  const { op, ackAt, resumedAt, isPaused, schedule } = finalState
   if (isPaused) return undefined
-  const until = history.endedAt - TAIL_MS
+  const until = history.endedAt - END_MARGIN_MS
   // With `max`, the expected occurrences depend on how many were skipped during faults.
-  if (schedule.max !== undefined && wasTroubled(history, op.sentAt - SETTLE_MS, until)) return undefined
+  if (schedule.max !== undefined && hadAnyFault(history, op.sentAt - SETTLE_MS, until)) return undefined
   // Runs of an earlier definition also count towards `max`.
-  if (schedule.max !== undefined && story.ops.find(({ method }) => method === 'schedule') !== op)
+  if (schedule.max !== undefined && taskLog.ops.find(({ method }) => method === 'schedule') !== op)
     return undefined
   const from = Math.max(ackAt, resumedAt ?? 0) + 1000
   const { policy, madeAtWall } = op.spec as NonNullable<typeof op.spec>
   const { kind, max } = policy.misfire
   const calendars = new Calendars(tasks, schedule, madeAtWall, tasks.wallOffset + until)
   // The number of earlier runs depends on the calendars of the owners.
-  if (schedule.max !== undefined && !calendars.isOne) return undefined
+  if (schedule.max !== undefined && !calendars.allAgree) return undefined
   const all = calendars.instants
   const ran = new Set<number>()
-  for (const attempts of runsOf(story).values())
-    if (mayBeOver(history, attempts)) ran.add((attempts[0] as Attempt).instant)
+  for (const attempts of runsOf(taskLog).values())
+    if (mayHaveFinished(history, attempts)) ran.add((attempts[0] as Attempt).instant)
   // An at-most-once run that was claimed and ended as `unknown` counts as executed.
-  for (const { instant } of unknownRunsOf(tasks, story).flatMap(id => parseRunId(id) ?? [])) ran.add(instant)
+  for (const { instant } of unknownRunsOf(tasks, taskLog).flatMap(id => parseRunId(id) ?? []))
+    ran.add(instant)
   // A clock that jumps forwards adds to the period that must be caught up.
-  const awayMs = AWAY_MS_MAX + Math.max(0, ...tasks.skews.map(({ ms }) => ms))
+  const awayMs = OUTAGE_MS_MAX + Math.max(0, ...tasks.skews.map(({ ms }) => ms))
   // A poison run pauses its task. Occurrences that were still open then may wait too.
-  const poison = setAsideRuns(history).filter(({ task }) => task === story.id)
-  const pausedFrom = Math.min(...poison.map(({ scheduledAt }) => scheduledAt - TAIL_MS))
-  const reached = reachedBefore(history, tasks, story, op, ackAt)
+  const poison = poisonRuns(history).filter(({ task }) => task === taskLog.id)
+  const pausedFrom = Math.min(...poison.map(({ scheduledAt }) => scheduledAt - END_MARGIN_MS))
+  const reached = reachedBefore(history, tasks, taskLog, op, ackAt)
   for (const [at, instant] of all.slice(0, schedule.max).entries()) {
-    const due = tasks.atOf(instant)
+    const due = tasks.toMonotonic(instant)
     if (due < from || instant <= reached) continue
     const isCaughtUp = kind === 'all' && resumedAt === undefined && spanOf(all, at, max) > awayMs
-    const isTroubled =
-      wasTroubled(history, due - SETTLE_MS, due + LATE_MS_MAX) ||
-      wasOverleapt(history, tasks, due, policy.misfire.afterMs)
-    if (isTroubled && !isCaughtUp) continue
-    let isThere =
-      !calendars.isShared(instant) && !isOneMissing(history, tasks, calendars, { instant, from, ran })
-    for (let by = 0; by <= MOVED_MS; by++) isThere ||= ran.has(instant + by)
-    if (!isThere && instant < pausedFrom) {
-      const how = isTroubled ? 'never caught up' : 'passed over'
-      return `${story.id} was due at ${seconds(due)}, and that was ${how}; its schedule is ${JSON.stringify(schedule)}`
+    const hadFault =
+      hadAnyFault(history, due - SETTLE_MS, due + LATE_MS_MAX) ||
+      wasSkippedByClockJump(history, tasks, due, policy.misfire.afterMs)
+    if (hadFault && !isCaughtUp) continue
+    let hasRun =
+      !calendars.isShared(instant) &&
+      !areAllAlternativesMissing(history, tasks, calendars, { instant, from, ran })
+    for (let by = 0; by <= COLLISION_SHIFT_MS; by++) hasRun ||= ran.has(instant + by)
+    if (!hasRun && instant < pausedFrom) {
+      const how = hadFault ? 'never caught up' : 'passed over'
+      return `${taskLog.id} was due at ${seconds(due)}, and that was ${how}; its schedule is ${JSON.stringify(schedule)}`
     }
   }
   return undefined
@@ -131,7 +146,7 @@ function spanOf(all: readonly number[], at: number, count: number): number {
 function reachedBefore(
   history: MeshHistory,
   tasks: TaskHistory,
-  { attempts, ops }: MeshStory,
+  { attempts, ops }: MeshTaskLog,
   op: MeshOp,
   ackAt: number,
 ): number {
@@ -147,7 +162,7 @@ function reachedBefore(
 }
 
 /** For an occurrence on which the hosts' time zone data disagree, whether no alternative ran although one had to. */
-function isOneMissing(
+function areAllAlternativesMissing(
   history: MeshHistory,
   tasks: TaskHistory,
   calendars: Calendars,
@@ -157,10 +172,11 @@ function isOneMissing(
     ran,
   }: { readonly instant: number; readonly from: number; readonly ran: ReadonlySet<number> },
 ): boolean {
-  const span = calendars.around(instant)
-  if (span === undefined || tasks.atOf(span[0]) < from) return false
+  const span = calendars.enclosingShared(instant)
+  if (span === undefined || tasks.toMonotonic(span[0]) < from) return false
   const [before, after] = span
-  if (wasTroubled(history, tasks.atOf(before) - SETTLE_MS, tasks.atOf(after) + LATE_MS_MAX)) return false
+  if (hadAnyFault(history, tasks.toMonotonic(before) - SETTLE_MS, tasks.toMonotonic(after) + LATE_MS_MAX))
+    return false
   return ![...ran].some(at => at > before && at < after)
 }
 
@@ -168,11 +184,16 @@ function isOneMissing(
  * Whether a fast clock may have skipped the occurrence as a misfire, either when it jumped or when its node acquired a
  * range. The occurrence stays skipped after the clock is corrected.
  */
-function wasOverleapt(history: MeshHistory, tasks: TaskHistory, due: number, afterMs: number): boolean {
+function wasSkippedByClockJump(
+  history: MeshHistory,
+  tasks: TaskHistory,
+  due: number,
+  afterMs: number,
+): boolean {
   return tasks.skews.some(({ at, node, ms }, i) => {
     if (ms < afterMs || at >= due) return false
     const until = tasks.skewEnd(i) ?? history.endedAt
-    const begun = history.acting.filter(each => each.acts && each.node === node && each.at < until)
+    const begun = history.ownershipChanges.filter(each => each.acts && each.node === node && each.at < until)
     return [at, ...begun.map(each => each.at)].some(from => from >= at && from < due && due <= from + ms)
   })
 }
@@ -180,37 +201,37 @@ function wasOverleapt(history: MeshHistory, tasks: TaskHistory, due: number, aft
 /**
  * Reports more runs than `max`. Two owners of an at-least-once task may count separately around a crash or partition.
  */
-function tooMany(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
-  const holding = recurringOf(history, story)
-  if (holding === undefined || holding.schedule.max === undefined) return undefined
-  const { op, schedule } = holding
-  if (guaranteeOf(story) === 'at-least-once') {
-    const until = story.attempts.at(-1)?.startedAt ?? op.sentAt
+function findExcessRuns(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
+  const finalState = recurringOf(history, taskLog)
+  if (finalState === undefined || finalState.schedule.max === undefined) return undefined
+  const { op, schedule } = finalState
+  if (guaranteeOf(taskLog) === 'at-least-once') {
+    const until = taskLog.attempts.at(-1)?.startedAt ?? op.sentAt
     const hasCrashed = history.ends.some(
       ({ at, isOrderly }) => isOrderly !== true && at >= op.sentAt && at <= until,
     )
-    const nodes = story.attempts.map(({ client }) => client)
-    if (hasCrashed || reasonForTwo(history, nodes, op.sentAt, until) !== undefined) return undefined
+    const nodes = taskLog.attempts.map(({ client }) => client)
+    if (hasCrashed || explainSplitBrain(history, nodes, op.sentAt, until) !== undefined) return undefined
   }
   let count = 0
-  for (const [runId, [first]] of runsOf(story)) {
+  for (const [runId, [first]] of runsOf(taskLog)) {
     const { version, instant } = first as Attempt
     // An occurrence that the replaced schedule had reached runs with the new payload, but belongs to the old schedule.
-    if (op.outcome === 'replaced' && instant <= tasks.wallOffset + holding.ackAt) continue
-    if (version === op && !isByHand(history, tasks, story, runId, instant)) count++
+    if (op.outcome === 'replaced' && instant <= tasks.wallOffset + finalState.ackAt) continue
+    if (version === op && !mayBeManualRun(history, tasks, taskLog, runId, instant)) count++
   }
   const { max } = schedule
   return max !== undefined && count > max
-    ? `${story.id} has ${count} occurrences, its max is ${max}`
+    ? `${taskLog.id} has ${count} occurrences, its max is ${max}`
     : undefined
 }
 
 function recurringOf(
   history: MeshHistory,
-  story: MeshStory,
-): (Holding & { readonly schedule: CronSchedule | EverySchedule }) | undefined {
-  const holding = holdingOf(history, story)
-  if (holding === 'nothing' || holding === 'unknown') return undefined
-  const schedule = holding.op.spec?.schedule
-  return schedule === undefined || schedule.kind === 'at' ? undefined : { ...holding, schedule }
+  taskLog: MeshTaskLog,
+): (FinalTaskState & { readonly schedule: CronSchedule | EverySchedule }) | undefined {
+  const finalState = finalStateOf(history, taskLog)
+  if (finalState === 'nothing' || finalState === 'unknown') return undefined
+  const schedule = finalState.op.spec?.schedule
+  return schedule === undefined || schedule.kind === 'at' ? undefined : { ...finalState, schedule }
 }

@@ -22,24 +22,33 @@
  * Nothing else qualifies. In particular, joins, departures, restarts, slow disks and overload alone do not.
  */
 
-import { UNDER_WAY_MS } from '../../checkers/story.ts'
+import { IN_FLIGHT_MS } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
 import { hasCompleted } from './task-story.ts'
-import { busyMs, HEAL_MS, heardUntil, mostDown, SEVERAL, wasBusy, wasCutOff, wasTooFar } from './trouble.ts'
+import {
+  CATCH_UP_MS,
+  hadSlowLinks,
+  latestDeliveryAt,
+  maxNodesDown,
+  overloadDelayMs,
+  QUORUM_LOSS_COUNT,
+  wasOverloaded,
+  wasPartitioned,
+} from './trouble.ts'
 
 /** Time within which a completion reaches a write quorum, if the replicas are reachable. */
-const KEPT_MS = 10_000
+const REPLICATION_MS_MAX = 10_000
 /** A node may act without reaching its peers for at most this long after it starts. */
-const STARTED_MS = 10_000
+const STARTUP_WINDOW_MS = 10_000
 /** Maximum transit time of a run that is forwarded to another node's worker. */
-export const HANDED_MS = 1000
+export const FORWARDING_MS_MAX = 1000
 
 /**
  * Returns the fault that explains why `again` started although `before` had completed or was running, or undefined.
  * `others` are the run's other earlier attempts.
  */
-export function reasonForBoth(
+export function explainDuplicate(
   history: MeshHistory,
   before: Attempt,
   again: Attempt,
@@ -48,24 +57,32 @@ export function reasonForBoth(
   const since = before.receivedAt
   const until = again.startedAt
   const endedAt = hasCompleted(before) ? (before.endedAt as number) : Number.POSITIVE_INFINITY
-  const keptAt = Math.min(until, keptBy(history, endedAt))
-  const places = placesOf(history, before)
-  const pair = [...places, ...placesOf(history, again), ...others.map(({ client }) => client)]
+  const replicatedAt = Math.min(until, replicatedBy(history, endedAt))
+  const dispatchers = possibleDispatchers(history, before)
+  const involvedNodes = [
+    ...dispatchers,
+    ...possibleDispatchers(history, again),
+    ...others.map(({ client }) => client),
+  ]
   const isHere = ({ at, node }: { readonly at: number; readonly node: number }): boolean =>
-    places.includes(node) && at >= since && at <= keptAt
-  if (history.tasks?.workerLosses.some(each => isHere(each) && each.at <= endedAt + UNDER_WAY_MS))
+    dispatchers.includes(node) && at >= since && at <= replicatedAt
+  if (history.tasks?.workerLosses.some(each => isHere(each) && each.at <= endedAt + IN_FLIGHT_MS))
     return 'worker loss'
-  if (wasStopped(history, before, places, endedAt, until)) return 'orderly stop'
+  if (wasStopped(history, before, dispatchers, endedAt, until)) return 'orderly stop'
   // A run that was dispatched just before a crash can still reach its worker.
   const isDead = ({ at, node }: { readonly at: number; readonly node: number }): boolean =>
-    (places.includes(node) && at >= since - wayMs(history, before, node) && at <= keptAt) ||
-    (node === again.client && at >= until - wayMs(history, again, node) && at <= until)
+    (dispatchers.includes(node) && at >= since - transitMs(history, before, node) && at <= replicatedAt) ||
+    (node === again.client && at >= until - transitMs(history, again, node) && at <= until)
   if (history.ends.some(each => each.isOrderly !== true && isDead(each))) return 'crash'
-  if (pair.some(node => wasApart(history, node, since, until))) return 'partition'
-  if (history.strikes.some(each => stoodStill(history, each, places, again, since, until))) return 'pause'
-  if (history.alarms.some(each => isMistaken(history, each, pair, since, until))) return 'held for away'
-  if (pair.some(node => wasOutOfReach(history, node, pair, until))) return 'out of reach'
-  if (mostDown(history, since, until) >= SEVERAL) return 'several down'
+  if (involvedNodes.some(node => wasUnreachable(history, node, since, until))) return 'partition'
+  if (
+    history.injectedFaults.some(each => isExplainedByPause(history, each, dispatchers, again, since, until))
+  )
+    return 'pause'
+  if (history.alarms.some(each => wasWronglyDeclaredAway(history, each, involvedNodes, since, until)))
+    return 'held for away'
+  if (involvedNodes.some(node => wasOutOfReach(history, node, involvedNodes, until))) return 'out of reach'
+  if (maxNodesDown(history, since, until) >= QUORUM_LOSS_COUNT) return 'several down'
   return undefined
 }
 
@@ -73,32 +90,33 @@ export function reasonForBoth(
  * Returns the fault that may have let two of the nodes run the same task independently, or undefined. A single crash
  * does not qualify, because the next owner receives all committed changes.
  */
-export function reasonForTwo(
+export function explainSplitBrain(
   history: MeshHistory,
   nodes: readonly number[],
   since: number,
   until: number,
 ): string | undefined {
-  if (nodes.some(node => wasApart(history, node, since, until))) return 'partition'
-  const stood = history.strikes.some(
+  if (nodes.some(node => wasUnreachable(history, node, since, until))) return 'partition'
+  const wasPaused = history.injectedFaults.some(
     ({ fault, nodes: stopped, from, to }) =>
       fault === 'pause' &&
       from <= until &&
-      to + HEAL_MS >= since &&
+      to + CATCH_UP_MS >= since &&
       stopped.some(node => nodes.includes(node)),
   )
-  if (stood) return 'pause'
-  if (history.alarms.some(each => isMistaken(history, each, nodes, since, until))) return 'held for away'
+  if (wasPaused) return 'pause'
+  if (history.alarms.some(each => wasWronglyDeclaredAway(history, each, nodes, since, until)))
+    return 'held for away'
   if (nodes.some(node => wasOutOfReach(history, node, nodes, until))) return 'out of reach'
-  return mostDown(history, since, until) >= SEVERAL ? 'several down' : undefined
+  return maxNodesDown(history, since, until) >= QUORUM_LOSS_COUNT ? 'several down' : undefined
 }
 
 /** Returns the nodes that owned the range at any time in the interval. */
 export function ownersOf(history: MeshHistory, range: number, since: number, until: number): number[] {
   const owners = new Set<number>()
-  const nodes = new Set(history.acting.filter(each => each.range === range).map(({ node }) => node))
+  const nodes = new Set(history.ownershipChanges.filter(each => each.range === range).map(({ node }) => node))
   for (const node of nodes) {
-    const changes = history.acting.filter(
+    const changes = history.ownershipChanges.filter(
       each => each.range === range && each.node === node && each.at <= until,
     )
     if (changes.some(({ at }) => at >= since) || changes.at(-1)?.acts === true) owners.add(node)
@@ -107,41 +125,45 @@ export function ownersOf(history: MeshHistory, range: number, since: number, unt
 }
 
 /** Whether the node was partitioned or its links were too slow. An overloaded machine gets more time to reconnect. */
-function wasApart(history: MeshHistory, node: number, since: number, until: number): boolean {
-  const cutSince = since - 2 * busyMs(history, node, since - HEAL_MS, since)
-  return wasCutOff(history, node, cutSince, until) || wasTooFar(history, node, since, until)
+function wasUnreachable(history: MeshHistory, node: number, since: number, until: number): boolean {
+  const cutSince = since - 2 * overloadDelayMs(history, node, since - CATCH_UP_MS, since)
+  return wasPartitioned(history, node, cutSince, until) || hadSlowLinks(history, node, since, until)
 }
 
 /** Returns the time by which a completion must have reached a write quorum. */
-export function keptBy(history: MeshHistory, endedAt: number): number {
-  return heardUntil(history, endedAt, endedAt + KEPT_MS)
+export function replicatedBy(history: MeshHistory, endedAt: number): number {
+  return latestDeliveryAt(history, endedAt, endedAt + REPLICATION_MS_MAX)
 }
 
 /** Returns the attempt's node, and every node that had no worker and so may have forwarded the attempt. */
-function placesOf(history: MeshHistory, { client, receivedAt }: Attempt): number[] {
-  const without = history.strikes.filter(
-    ({ fault, from, to }) => fault === 'worker-loss' && from <= receivedAt && to + HANDED_MS >= receivedAt,
+function possibleDispatchers(history: MeshHistory, { client, receivedAt }: Attempt): number[] {
+  const without = history.injectedFaults.filter(
+    ({ fault, from, to }) =>
+      fault === 'worker-loss' && from <= receivedAt && to + FORWARDING_MS_MAX >= receivedAt,
   )
   return [client, ...without.flatMap(({ nodes }) => nodes)]
 }
 
 /** Returns the maximum transit time from `node` to the attempt's worker, including delays from overload. */
-function wayMs(history: MeshHistory, { client, receivedAt }: Attempt, node: number): number {
-  return busyMs(history, client, receivedAt, receivedAt) + (node === client ? UNDER_WAY_MS : HANDED_MS)
+function transitMs(history: MeshHistory, { client, receivedAt }: Attempt, node: number): number {
+  return (
+    overloadDelayMs(history, client, receivedAt, receivedAt) +
+    (node === client ? IN_FLIGHT_MS : FORWARDING_MS_MAX)
+  )
 }
 
 /** Whether a graceful shutdown's grace period expired while the attempt was running. */
 function wasStopped(
   history: MeshHistory,
   before: Attempt,
-  places: readonly number[],
+  dispatchers: readonly number[],
   endedAt: number,
   until: number,
 ): boolean {
   return history.stops.some(({ at, node, graceMs }) => {
-    const lateMs = UNDER_WAY_MS + busyMs(history, node, before.receivedAt, until)
-    const handedAt = before.receivedAt - Math.max(lateMs, wayMs(history, before, node))
-    if (!places.includes(node) || at < handedAt || at > until) return false
+    const lateMs = IN_FLIGHT_MS + overloadDelayMs(history, node, before.receivedAt, until)
+    const dispatchedAt = before.receivedAt - Math.max(lateMs, transitMs(history, before, node))
+    if (!dispatchers.includes(node) || at < dispatchedAt || at > until) return false
     return endedAt + 2 * lateMs >= at + graceMs && until >= at + graceMs
   })
 }
@@ -150,33 +172,36 @@ function wasStopped(
  * Whether the fault paused the first attempt's node, or paused the second attempt's node after the run was due. A run
  * that becomes due during a pause does not qualify, because a resumed node first queries its peers.
  */
-function stoodStill(
+function isExplainedByPause(
   history: MeshHistory,
-  { fault, nodes, from, to }: MeshHistory['strikes'][number],
-  places: readonly number[],
+  { fault, nodes, from, to }: MeshHistory['injectedFaults'][number],
+  dispatchers: readonly number[],
   again: Attempt,
   since: number,
   until: number,
 ): boolean {
-  if (fault !== 'pause' || from > until || to + HEAL_MS < since) return false
-  if (nodes.some(each => places.includes(each))) return true
-  return nodes.includes(again.client) && (history.tasks?.atOf(again.instant) ?? 0) <= from + UNDER_WAY_MS
+  if (fault !== 'pause' || from > until || to + CATCH_UP_MS < since) return false
+  if (nodes.some(each => dispatchers.includes(each))) return true
+  return (
+    nodes.includes(again.client) && (history.tasks?.toMonotonic(again.instant) ?? 0) <= from + IN_FLIGHT_MS
+  )
 }
 
-function isPauseOf({ fault, nodes }: MeshHistory['strikes'][number], node: number): boolean {
+function isPauseOf({ fault, nodes }: MeshHistory['injectedFaults'][number], node: number): boolean {
   return fault === 'pause' && nodes.includes(node)
 }
 
 /** Whether the alarm declared one of the nodes unreachable although it was running, and neither paused nor stopping. */
-export function isMistaken(
+export function wasWronglyDeclaredAway(
   history: MeshHistory,
   { at, node, about }: MeshHistory['alarms'][number],
-  pair: readonly number[],
+  involvedNodes: readonly number[],
   since: number,
   until: number,
 ): boolean {
-  if (!pair.includes(about) || at > until) return false
-  if (history.strikes.some(each => isPauseOf(each, about) && each.from <= at && each.to >= at)) return false
+  if (!involvedNodes.includes(about) || at > until) return false
+  if (history.injectedFaults.some(each => isPauseOf(each, about) && each.from <= at && each.to >= at))
+    return false
   const ofNode = (each: { readonly at: number; readonly node: number }): boolean =>
     each.node === about && each.at <= at
   const start = history.starts.findLast(ofNode)
@@ -190,14 +215,19 @@ export function isMistaken(
       ),
   )
   // Measure from when the node was seen live again, because reconnecting is slow under packet loss.
-  if (at < since - HEAL_MS && liveAgain !== undefined && liveAgain.at < since - HEAL_MS) return false
+  if (at < since - CATCH_UP_MS && liveAgain !== undefined && liveAgain.at < since - CATCH_UP_MS) return false
   // A stopping node may have announced its own departure, unless it was later seen live again.
   return liveAgain !== undefined || !history.stops.some(each => ofNode(each) && each.at >= start.at)
 }
 
 /** Whether the node had just started, and may have timed out connecting to an overloaded peer. */
-function wasOutOfReach(history: MeshHistory, node: number, pair: readonly number[], until: number): boolean {
+function wasOutOfReach(
+  history: MeshHistory,
+  node: number,
+  involvedNodes: readonly number[],
+  until: number,
+): boolean {
   const start = history.starts.findLast(each => each.node === node && each.at <= until)
-  if (start === undefined || until - start.at > STARTED_MS) return false
-  return pair.some(other => other !== node && wasBusy(history, other, start.at, until))
+  if (start === undefined || until - start.at > STARTUP_WINDOW_MS) return false
+  return involvedNodes.some(other => other !== node && wasOverloaded(history, other, start.at, until))
 }

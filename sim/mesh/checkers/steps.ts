@@ -12,66 +12,73 @@
 import { rangeOf } from '../../../src/lib/hash.ts'
 import type { RunView } from '../../../src/model/task/views.ts'
 import type { FailureKind } from '../../failures.ts'
-import { newStory } from '../../history.ts'
+import { newTaskLog } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
-import { RACE } from '../steps/script.ts'
-import { type Got, SET_ASIDE, STEP_HANDLERS } from '../steps/step-handlers.ts'
+import { RACE_PREFIX } from '../steps/script.ts'
+import { POISON_RESULT, type ReceivedMessages, STEP_HANDLERS } from '../steps/step-handlers.ts'
 import {
-  type Entry,
-  type Note,
-  progressOf,
+  lastProgressAt,
   type SentMessage,
+  type StepEvent,
   type StepHistory,
-  type SteppedTask,
+  type WorkflowInvocation,
+  type WorkflowTask,
 } from '../steps/step-history.ts'
 import type { MeshOp } from '../tasks/mesh-op.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { HANDED_MS, ownersOf, reasonForTwo } from './repetition.ts'
-import { guaranteeOf, told, waitsForClock } from './task-story.ts'
-import { busyMs } from './trouble.ts'
+import { explainSplitBrain, FORWARDING_MS_MAX, ownersOf } from './repetition.ts'
+import { formatTimeline, guaranteeOf, waitsForClock } from './task-story.ts'
+import { overloadDelayMs } from './trouble.ts'
 
 export const UNFINISHED = 'has not ended'
 
-export function kindOf(violation: string): FailureKind {
+export function failureKindOf(violation: string): FailureKind {
   return violation === UNFINISHED ? 'liveness' : 'safety'
 }
 
 export const steps: MeshChecker = {
   name: 'steps',
   check(history, _plan, fail) {
-    const { steps: seen, pastRuns } = history.tasks ?? {}
-    if (seen === undefined) return
-    for (const [round, entries] of roundsOf(seen)) {
-      const why = repeated(history, entries)
-      if (why !== undefined) fail(`${round}: ${why}\n${toldOf(history, seen, entries[0] as Entry)}`)
+    const { steps: stepHistory, pastRuns } = history.tasks ?? {}
+    if (stepHistory === undefined) return
+    for (const [round, entries] of roundsOf(stepHistory)) {
+      const why = findRepeatedStep(history, entries)
+      if (why !== undefined)
+        fail(
+          `${round}: ${why}\n${formatStepTimeline(history, stepHistory, entries[0] as WorkflowInvocation)}`,
+        )
     }
-    const works = worksOf(seen)
-    for (const entry of seen.entries) {
-      const why = childRepeated(entry, works)
-      if (why !== undefined) fail(`${entry.runId}: ${why}\n${toldOf(history, seen, entry)}`)
+    const producedValues = childResults(stepHistory)
+    for (const entry of stepHistory.entries) {
+      const why = findUnknownChildResult(entry, producedValues)
+      if (why !== undefined)
+        fail(`${entry.runId}: ${why}\n${formatStepTimeline(history, stepHistory, entry)}`)
     }
     if (pastRuns === undefined) return
     const returned = new Set(
-      seen.entries.filter(({ notes }) => notes.at(-1)?.kind === 'returns').map(({ taskId }) => taskId),
+      stepHistory.entries.filter(({ notes }) => notes.at(-1)?.kind === 'returns').map(({ taskId }) => taskId),
     )
-    const ends = new Map(pastRuns.filter(isOfSteps).map(run => [run.task, run]))
-    for (const task of seen.tasks) {
-      const why = unfinished(history, task, ends.get(task.story.id), returned.has(task.story.id))
+    const ends = new Map(pastRuns.filter(isWorkflowRun).map(run => [run.task, run]))
+    for (const task of stepHistory.tasks) {
+      const why = checkOutcome(history, task, ends.get(task.story.id), returned.has(task.story.id))
       if (why !== undefined)
-        fail(`${task.story.id} ${why}\n${toldOf(history, seen, task.story)}`, kindOf(why))
+        fail(
+          `${task.story.id} ${why}\n${formatStepTimeline(history, stepHistory, task.story)}`,
+          failureKindOf(why),
+        )
     }
   },
 }
 
 /** Whether the run belongs to the step or saga workload. */
-export function isOfSteps({ name }: Pick<RunView, 'name'>): boolean {
+export function isWorkflowRun({ name }: Pick<RunView, 'name'>): boolean {
   return STEP_HANDLERS.includes(name)
 }
 
 /** Groups the invocations that share step results, which are those of the same run and restart round. */
-function roundsOf({ entries }: StepHistory): Map<string, Entry[]> {
-  const rounds = new Map<string, Entry[]>()
+function roundsOf({ entries }: StepHistory): Map<string, WorkflowInvocation[]> {
+  const rounds = new Map<string, WorkflowInvocation[]>()
   for (const entry of entries) {
     const name = `${entry.runId} round ${entry.round}`
     const known = rounds.get(name)
@@ -81,20 +88,20 @@ function roundsOf({ entries }: StepHistory): Map<string, Entry[]> {
   return rounds
 }
 
-interface Known {
-  readonly entry: Entry
-  readonly note: Note
+interface StepObservation {
+  readonly entry: WorkflowInvocation
+  readonly note: StepEvent
 }
 
-function repeated(history: MeshHistory, entries: readonly Entry[]): string | undefined {
-  const given = new Map<string, Known>()
+function findRepeatedStep(history: MeshHistory, entries: readonly WorkflowInvocation[]): string | undefined {
+  const given = new Map<string, StepObservation>()
   for (const [at, entry] of entries.entries()) {
     for (const { kind, key, value } of entry.notes) {
       const before = given.get(key)
       if (before === undefined) continue
       const isAgain = kind === 'begins'
       if (!isAgain && (kind !== 'given' || value === before.note.value)) continue
-      const reason = reasonFor(history, before, entry)
+      const reason = explainRepeatedStep(history, before, entry)
       history.count(`steps, ${isAgain ? 'done twice' : 'given otherwise'}: ${reason ?? 'no reason'}`)
       if (reason !== undefined) continue
       const what = isAgain
@@ -104,7 +111,7 @@ function repeated(history: MeshHistory, entries: readonly Entry[]): string | und
     }
     // Attempts can overlap, so only results from before the next attempt's start are binding for it.
     const next = entries[at + 1]
-    for (const known of entries.slice(0, at + 1).flatMap(firmOf))
+    for (const known of entries.slice(0, at + 1).flatMap(bindingResults))
       if (next !== undefined && known.note.at < next.at && !given.has(known.note.key))
         given.set(known.note.key, known)
   }
@@ -112,26 +119,30 @@ function repeated(history: MeshHistory, entries: readonly Entry[]): string | und
 }
 
 /** Returns an invocation's binding results: those of steps that it executed, and those followed by another step. */
-function firmOf(entry: Entry): Known[] {
+function bindingResults(entry: WorkflowInvocation): StepObservation[] {
   const last = entry.notes.findLastIndex(({ kind }) => kind === 'begins' || kind === 'restarts')
-  const isStep = ({ key }: Note): boolean =>
+  const isStep = ({ key }: StepEvent): boolean =>
     entry.notes.some(note => note.kind === 'begins' && note.key === key)
   return entry.notes
     .filter((note, at) => note.kind === 'given' && (at < last || isStep(note)))
     .map(note => ({ entry, note }))
 }
 
-function reasonFor(history: MeshHistory, { entry, note }: Known, again: Entry): string | undefined {
+function explainRepeatedStep(
+  history: MeshHistory,
+  { entry, note }: StepObservation,
+  again: WorkflowInvocation,
+): string | undefined {
   if (entry.isStrict && again.isStrict) return undefined
   // The second attempt may have been dispatched before the step result existed.
-  const wayMs = HANDED_MS + busyMs(history, again.node, note.at, again.at)
-  if (again.at - wayMs <= note.at && again.node !== entry.node) return 'under way'
+  const transitMs = FORWARDING_MS_MAX + overloadDelayMs(history, again.node, note.at, again.at)
+  if (again.at - transitMs <= note.at && again.node !== entry.node) return 'under way'
   const owners = ownersOf(history, rangeOf(entry.taskId, RANGES), entry.at, again.at)
-  return reasonForTwo(history, [entry.node, again.node, ...owners], entry.at, again.at)
+  return explainSplitBrain(history, [entry.node, again.node, ...owners], entry.at, again.at)
 }
 
 /** Returns all values that the `work` steps of child tasks produced. */
-function worksOf({ entries }: StepHistory): Set<string> {
+function childResults({ entries }: StepHistory): Set<string> {
   return new Set(
     entries.flatMap(({ notes }) =>
       notes.filter(({ kind, key }) => kind === 'given' && key === 'work').map(({ value }) => value),
@@ -140,28 +151,31 @@ function worksOf({ entries }: StepHistory): Set<string> {
 }
 
 /** Reports a child result that a parent received although no child produced it. */
-function childRepeated({ notes }: Entry, works: ReadonlySet<string>): string | undefined {
+function findUnknownChildResult(
+  { notes }: WorkflowInvocation,
+  producedValues: ReadonlySet<string>,
+): string | undefined {
   for (const { kind, key, value } of notes) {
     if (kind !== 'given' || !value.includes(',')) continue
-    const strange = value
+    const unexpected = value
       .split(', ')
-      .find(each => each !== SET_ASIDE && !works.has(each.replace(/^part /, '')))
-    if (strange !== undefined) return `its child tasks gave ${strange} for ${key}, which none has done`
+      .find(each => each !== POISON_RESULT && !producedValues.has(each.replace(/^part /, '')))
+    if (unexpected !== undefined) return `its child tasks gave ${unexpected} for ${key}, which none has done`
   }
   return undefined
 }
 
-function unfinished(
+function checkOutcome(
   history: MeshHistory,
-  task: SteppedTask,
+  task: WorkflowTask,
   run: RunView | undefined,
   hasReturned: boolean,
 ): string | undefined {
-  const { story, script, sent } = task
-  if (story.ops[0]?.outcome !== 'created') return undefined
+  const { story: taskLog, script, sent } = task
+  if (taskLog.ops[0]?.outcome !== 'created') return undefined
   history.count('runs with steps')
   if (run === undefined) {
-    const progressAt = progressOf(history.tasks?.steps?.familyOf(story.id) ?? [])
+    const progressAt = lastProgressAt(history.tasks?.steps?.familyOf(taskLog.id) ?? [])
     if (waitsForClock(history, progressAt)) return undefined
     return hasReturned ? 'has returned, but is not in the run history' : UNFINISHED
   }
@@ -172,18 +186,18 @@ function unfinished(
   if (state !== 'completed' || isFailing) return `is ${state}: ${JSON.stringify(error)}`
   // Messages that went to different sides of a partition have no order, and an at-least-once run may end on one side.
   const mayBeUnordered = (earlier: MeshOp, later: MeshOp): boolean => {
-    if (guaranteeOf(story) !== 'at-least-once') return false
+    if (guaranteeOf(taskLog) !== 'at-least-once') return false
     const span = [earlier.sentAt, later.ackAt ?? history.endedAt] as const
-    const owners = ownersOf(history, rangeOf(story.id, RANGES), ...span)
-    return owners.length > 1 && reasonForTwo(history, owners, ...span) !== undefined
+    const owners = ownersOf(history, rangeOf(taskLog.id, RANGES), ...span)
+    return owners.length > 1 && explainSplitBrain(history, owners, ...span) !== undefined
   }
-  return misdelivered(sent, (result as Got).messages, mayBeUnordered)
+  return checkMessageDelivery(sent, (result as ReceivedMessages).messages, mayBeUnordered)
 }
 
 /** Each received message was sent, is received once, and overtakes no message that was acknowledged before it was sent. */
-export function misdelivered(
+export function checkMessageDelivery(
   sent: readonly SentMessage[],
-  received: Got['messages'],
+  received: ReceivedMessages['messages'],
   mayBeUnordered: (earlier: MeshOp, later: MeshOp) => boolean = () => false,
 ): string | undefined {
   const values = received.map(([, value]) => value)
@@ -196,21 +210,21 @@ export function misdelivered(
       if (earlier.name !== name || !isEarlier || mayBeUnordered(op, message.op)) continue
       const position = values.indexOf(earlier.value)
       // A wait that has lost its race consumes a message without returning it.
-      if (position > index || (position < 0 && !name.startsWith(RACE)))
+      if (position > index || (position < 0 && !name.startsWith(RACE_PREFIX)))
         return `received ${name} ${value} ahead of ${earlier.value}, which was acknowledged first`
     }
   }
   return undefined
 }
 
-export function toldOf(
+export function formatStepTimeline(
   history: MeshHistory,
   { entries, tasks }: StepHistory,
-  of: Entry | SteppedTask['story'],
+  of: WorkflowInvocation | WorkflowTask['story'],
 ): string {
   const id = 'taskId' in of ? of.taskId : of.id
   const task = tasks.find(each => each.story.id === id)
-  const story = 'taskId' in of ? task?.story : of
+  const taskLog = 'taskId' in of ? task?.story : of
   const script = task?.script.actions.map((action, at) => `${at} ${JSON.stringify(action)}`).join(', ')
   const lines = entries
     .filter(({ taskId }) => taskId === id || taskId.startsWith(`${id}@`))
@@ -218,5 +232,5 @@ export function toldOf(
       { at, text: `n${node} enters ${taskId}, attempt ${attempt}, round ${round}` },
       ...notes.map(note => ({ at: note.at, text: `n${node} ${note.kind} ${note.key} ${note.value}` })),
     ])
-  return `${script === undefined ? '' : `      ${script}\n`}${told(history, story ?? newStory(id), lines)}`
+  return `${script === undefined ? '' : `      ${script}\n`}${formatTimeline(history, taskLog ?? newTaskLog(id), lines)}`
 }

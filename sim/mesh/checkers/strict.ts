@@ -4,43 +4,45 @@
  * history report the same outcome, and only a completion has follow-ups.
  */
 
-import { runsOf, UNDER_WAY_MS } from '../../checkers/story.ts'
+import { IN_FLIGHT_MS, runsOf } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
 import type { ReportedEnd } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshStory } from '../tasks/mesh-op.ts'
+import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { conflictingEnds, describeEnd, fenceViolation, publishedEnds } from './strict-run.ts'
-import { guaranteeOf, told } from './task-story.ts'
+import { formatTimeline, guaranteeOf } from './task-story.ts'
 
 export const strict: MeshChecker = {
   name: 'strict',
   check(history, _plan, fail) {
-    const accepted = acceptedOf(history)
+    const accepted = completionTimes(history)
     const published = publishedEnds(history)
-    for (const story of history.tasks?.stories.values() ?? []) {
-      const guarantee = guaranteeOf(story)
+    for (const taskLog of history.tasks?.stories.values() ?? []) {
+      const guarantee = guaranteeOf(taskLog)
       if (guarantee === 'at-least-once') continue
-      for (const [runId, attempts] of runsOf(story)) {
+      for (const [runId, attempts] of runsOf(taskLog)) {
         history.count(`strict runs, ${guarantee}`)
-        const ends = (published.get(story.id) ?? []).filter(end => end.runId === runId)
+        const ends = (published.get(taskLog.id) ?? []).filter(end => end.runId === runId)
         const why =
-          faultOf(guarantee, attempts, accepted.get(runId) ?? []) ?? wrongEnd(history, story, attempts, ends)
-        if (why !== undefined) fail(`${runId} is ${guarantee}, and ${why}\n${told(history, story)}`)
+          checkAttempts(guarantee, attempts, accepted.get(runId) ?? []) ??
+          checkOutcome(history, taskLog, attempts, ends)
+        if (why !== undefined)
+          fail(`${runId} is ${guarantee}, and ${why}\n${formatTimeline(history, taskLog)}`)
       }
     }
   },
 }
 
 /** Returns the times at which each run was reported as completed. */
-function acceptedOf(history: MeshHistory): ReadonlyMap<string, readonly number[]> {
+function completionTimes(history: MeshHistory): ReadonlyMap<string, readonly number[]> {
   const ends = new Map<string, number[]>()
   for (const { runId, at, state } of history.tasks?.accepted ?? [])
     if (state === 'completed') ends.set(runId, [...(ends.get(runId) ?? []), at])
   return ends
 }
 
-function faultOf(
+function checkAttempts(
   guarantee: string,
   attempts: readonly Attempt[],
   accepted: readonly number[],
@@ -54,19 +56,19 @@ function faultOf(
   // A failed run can be retried manually, but a completed run cannot.
   if (accepted.length > 1) return `completed ${accepted.length} times, at ${accepted.map(seconds).join(', ')}`
   const [endedAt = Number.POSITIVE_INFINITY] = accepted
-  const late = attempts.find(({ startedAt }) => startedAt > endedAt + UNDER_WAY_MS)
+  const late = attempts.find(({ startedAt }) => startedAt > endedAt + IN_FLIGHT_MS)
   if (late === undefined) return undefined
   return `started on n${late.client} at ${seconds(late.startedAt)}, though its end counted at ${seconds(endedAt)}`
 }
 
-function wrongEnd(
+function checkOutcome(
   history: MeshHistory,
-  story: MeshStory,
+  taskLog: MeshTaskLog,
   attempts: readonly Attempt[],
   reported: readonly ReportedEnd[],
 ): string | undefined {
   // retry() reopens a failed run, which then ends again.
-  const isRetried = story.ops.some(({ method }) => method === 'retry')
+  const isRetried = taskLog.ops.some(({ method }) => method === 'retry')
   const ends = reported.filter(({ state }) => !isRetried || state !== 'failed')
   const [end] = ends
   const conflict = conflictingEnds(ends)

@@ -3,17 +3,17 @@
 import { parseRunId } from '../../../src/model/task/ids.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
-import { UNSURE } from '../tasks/mesh-client.ts'
-import type { MeshOp, MeshStory } from '../tasks/mesh-op.ts'
+import { INDETERMINATE_CODES } from '../tasks/mesh-client.ts'
+import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { seconds } from './checker.ts'
-import { wasShaken } from './trouble.ts'
+import { mayHaveSplitBrain } from './trouble.ts'
 
 /** A response that takes at least this long probably waited for unreachable peers. */
-const ALONE_MS = 1000
+const SLOW_RESPONSE_MS = 1000
 
 /** The definition and pause state that a task must have after all its calls. */
-export interface Holding {
+export interface FinalTaskState {
   readonly op: MeshOp
   readonly ackAt: number
   readonly isPaused: boolean
@@ -27,45 +27,48 @@ export interface Holding {
  * Derives the task's final state. Returns `nothing` if it was cancelled or never created, and `unknown` if the
  * responses are ambiguous.
  */
-export function holdingOf(history: MeshHistory, story: MeshStory): Holding | 'nothing' | 'unknown' {
-  const changes = story.ops.filter(({ method }) => method !== 'trigger' && method !== 'retry')
+export function finalStateOf(
+  history: MeshHistory,
+  taskLog: MeshTaskLog,
+): FinalTaskState | 'nothing' | 'unknown' {
+  const changes = taskLog.ops.filter(({ method }) => method !== 'trigger' && method !== 'retry')
   // The changes of a strict task form one linear history, whatever faults occur.
   const mayConflict = (op: MeshOp, at: number): boolean =>
     mayBeConcurrent(history, op, changes[at - 1]) || mayLoseTo(history, op, changes[at - 1])
-  if (guaranteeOf(story) === 'at-least-once' && changes.some(mayConflict)) return 'unknown'
-  let holding: Holding | undefined
+  if (guaranteeOf(taskLog) === 'at-least-once' && changes.some(mayConflict)) return 'unknown'
+  let finalState: FinalTaskState | undefined
   for (const op of changes) {
     if (op.ackAt === undefined || op.unknown) return 'unknown'
     const isRepeated = op.sendCount - op.answers.filter(({ code }) => code === 'NOT_OWNER').length > 1
     const { ackAt } = op
     if (op.method === 'schedule') {
-      if (op.outcome === 'exists' && !isRepeated && holding !== undefined) continue
+      if (op.outcome === 'exists' && !isRepeated && finalState !== undefined) continue
       if (op.outcome !== 'created' && op.outcome !== 'replaced') return 'unknown'
       // A paused task stays paused when it is replaced, but a new generation starts unpaused.
-      holding =
-        holding?.isPaused && op.outcome === 'replaced'
-          ? { ...holding, op, ackAt }
+      finalState =
+        finalState?.isPaused && op.outcome === 'replaced'
+          ? { ...finalState, op, ackAt }
           : { op, ackAt, isPaused: false, isPauseFirm: false, resumedAt: undefined }
     } else if (op.outcome !== 'done') {
       if (isRepeated) return 'unknown'
     } else if (op.method === 'cancel') {
-      if (op.answer?.cancelled === true) holding = undefined
+      if (op.answer?.cancelled === true) finalState = undefined
       else if (isRepeated) return 'unknown'
-    } else if (holding !== undefined && op.method === 'pause')
-      holding = { ...holding, isPaused: true, isPauseFirm: op.answer?.firm === true }
-    else if (holding !== undefined && op.method === 'resume')
-      holding = { ...holding, isPaused: false, resumedAt: ackAt }
+    } else if (finalState !== undefined && op.method === 'pause')
+      finalState = { ...finalState, isPaused: true, isPauseFirm: op.answer?.firm === true }
+    else if (finalState !== undefined && op.method === 'resume')
+      finalState = { ...finalState, isPaused: false, resumedAt: ackAt }
   }
-  return holding ?? 'nothing'
+  return finalState ?? 'nothing'
 }
 
 /** Two owners may have executed the two changes without knowing of each other. One change wins, and the responses do not show which. */
 function mayBeConcurrent(history: MeshHistory, op: MeshOp, before: MeshOp | undefined): boolean {
-  const isShaken = ({ sentAt, ackAt = history.endedAt }: MeshOp): boolean =>
-    wasShaken(history, sentAt, ackAt + ALONE_MS)
-  if (before === undefined || !isShaken(op)) return false
+  const mayBeSplit = ({ sentAt, ackAt = history.endedAt }: MeshOp): boolean =>
+    mayHaveSplitBrain(history, sentAt, ackAt + SLOW_RESPONSE_MS)
+  if (before === undefined || !mayBeSplit(op)) return false
   // The earlier change reached every replica, so only a temporary owner without the record can have missed it.
-  return isShaken(before) || op.outcome === 'created'
+  return mayBeSplit(before) || op.outcome === 'created'
 }
 
 /**
@@ -76,10 +79,10 @@ function mayLoseTo({ tasks }: MeshHistory, op: MeshOp, before: MeshOp | undefine
   const { sends, answers, ackAt: until = Number.POSITIVE_INFINITY } = op
   if (tasks === undefined || before?.ackAt === undefined) return false
   const sentAt = sends.findLast(({ at }) => at <= until)?.at ?? until
-  const wasOpen = answers.some(({ at, code }) => at < until && UNSURE.has(code))
-  if (!wasOpen && until - sentAt < ALONE_MS) return false
+  const wasOpen = answers.some(({ at, code }) => at < until && INDETERMINATE_CODES.has(code))
+  if (!wasOpen && until - sentAt < SLOW_RESPONSE_MS) return false
   const shown = tasks.highestWall(before.ackAt)
-  return sends.some(({ at, node }) => tasks.wallOf(node, at) <= shown)
+  return sends.some(({ at, node }) => tasks.wallClockOf(node, at) <= shown)
 }
 
 export function hasCompleted(attempt: Attempt): boolean {
@@ -87,21 +90,21 @@ export function hasCompleted(attempt: Attempt): boolean {
 }
 
 /** Whether the run has completed, failed permanently or exhausted its attempts. */
-export function isOver(attempts: readonly Attempt[]): boolean {
+export function hasFinished(attempts: readonly Attempt[]): boolean {
   return attempts.some(each => {
     const max = (each.version?.spec ?? each.story.parent?.spec)?.policy.retry.max ?? 1
-    return hasCompleted(each) || each.end === 'fatal' || (hasNotDone(each) && each.attempt >= max)
+    return hasCompleted(each) || each.end === 'fatal' || (isFailedOrLost(each) && each.attempt >= max)
   })
 }
 
 /**
  * Whether a run of the task failed as poison after two crashes. The task is then paused until a user retries that run.
  */
-export function wasSetAside(history: MeshHistory, { id }: Pick<MeshStory, 'id'>): boolean {
-  return setAsideRuns(history).some(({ task }) => task === id)
+export function hasPoisonRun(history: MeshHistory, { id }: Pick<MeshTaskLog, 'id'>): boolean {
+  return poisonRuns(history).some(({ task }) => task === id)
 }
 
-export function setAsideRuns({ tasks }: MeshHistory): NonNullable<TaskHistory['pastRuns']> {
+export function poisonRuns({ tasks }: MeshHistory): NonNullable<TaskHistory['pastRuns']> {
   return tasks?.pastRuns?.filter(({ error }) => error?.name === 'SetAside') ?? []
 }
 
@@ -109,17 +112,17 @@ export function setAsideRuns({ tasks }: MeshHistory): NonNullable<TaskHistory['p
  * Returns the runs of an at-most-once task that were reported as `unknown`. It also reads the run history, because
  * events can be dropped.
  */
-export function unknownRunsOf({ accepted, pastRuns = [] }: TaskHistory, story: MeshStory): string[] {
-  if (guaranteeOf(story) !== 'at-most-once') return []
+export function unknownRunsOf({ accepted, pastRuns = [] }: TaskHistory, taskLog: MeshTaskLog): string[] {
+  if (guaranteeOf(taskLog) !== 'at-most-once') return []
   const isUnknown = ({ state }: { readonly state: string }): boolean => state === 'unknown'
   const ids = [
     ...accepted.filter(isUnknown).map(({ runId }) => runId),
     ...pastRuns.filter(isUnknown).map(({ id }) => id),
   ]
-  return ids.filter(id => parseRunId(id)?.taskId === story.id)
+  return ids.filter(id => parseRunId(id)?.taskId === taskLog.id)
 }
 
-export function guaranteeOf({ ops, parent }: MeshStory): string {
+export function guaranteeOf({ ops, parent }: MeshTaskLog): string {
   const spec = ops.find(each => each.spec !== undefined)?.spec ?? parent?.spec
   return spec?.policy.guarantee ?? 'at-least-once'
 }
@@ -139,13 +142,13 @@ export function waitsForClock({ tasks, endedAt }: MeshHistory, since: number): b
 }
 
 /** Returns when the attempt times out, or Infinity if it has no timeout. */
-export function timeoutAt({ story, version, startedAt }: Attempt): number {
-  const timeoutMs = (version?.spec ?? story.parent?.spec)?.policy.timeoutMs ?? 0
+export function timeoutAt({ story: taskLog, version, startedAt }: Attempt): number {
+  const timeoutMs = (version?.spec ?? taskLog.parent?.spec)?.policy.timeoutMs ?? 0
   return timeoutMs > 0 ? startedAt + timeoutMs : Number.POSITIVE_INFINITY
 }
 
 /** Whether the attempt failed or lost its worker. Both count towards the retry limit. */
-function hasNotDone({ end }: Attempt): boolean {
+function isFailedOrLost({ end }: Attempt): boolean {
   return end === 'failed' || end === 'orphaned' || end === 'killed'
 }
 
@@ -155,10 +158,14 @@ interface Line {
 }
 
 /** Formats a task's events and the concurrent faults in chronological order, for a failure message. */
-export function told(history: MeshHistory, story: MeshStory, further: readonly Line[] = []): string {
-  const lines = [...further]
-  const maker = story.parent?.attempts[0]?.story as MeshStory | undefined
-  for (const op of [...(maker?.ops ?? []), ...story.ops]) {
+export function formatTimeline(
+  history: MeshHistory,
+  taskLog: MeshTaskLog,
+  extraLines: readonly Line[] = [],
+): string {
+  const lines = [...extraLines]
+  const parentLog = taskLog.parent?.attempts[0]?.story as MeshTaskLog | undefined
+  for (const op of [...(parentLog?.ops ?? []), ...taskLog.ops]) {
     const of = op.spec === undefined ? '' : ` ${JSON.stringify(op.spec.schedule)}`
     lines.push({
       at: op.sentAt,
@@ -174,15 +181,18 @@ export function told(history: MeshHistory, story: MeshStory, further: readonly L
       lines.push({ at: op.ackAt, text: `${op.method} n=${op.n} is acknowledged: ${op.outcome}${answer}` })
     }
   }
-  for (const each of [...(maker?.attempts ?? []), ...story.attempts]) {
+  for (const each of [...(parentLog?.attempts ?? []), ...taskLog.attempts]) {
     const name = `${each.runId} attempt ${each.attempt} on n${each.client}`
     lines.push({ at: each.startedAt, text: `${name} starts, its clock shows ${each.startedWall}` })
     if (each.endedAt !== undefined)
       lines.push({ at: each.endedAt, text: `${name} is ${each.end}${reason(each)}` })
   }
-  const instants = [...lines.map(({ at }) => at), ...dueOf(history, story)]
-  const [from, to] = [Math.min(...instants), Math.min(history.endedAt, Math.max(...instants) + AFTER_MS)]
-  for (const { fault, nodes, others, ...strike } of history.strikes) {
+  const instants = [...lines.map(({ at }) => at), ...dueOf(history, taskLog)]
+  const [from, to] = [
+    Math.min(...instants),
+    Math.min(history.endedAt, Math.max(...instants) + TIMELINE_MARGIN_MS),
+  ]
+  for (const { fault, nodes, others, ...strike } of history.injectedFaults) {
     if (strike.from > to || strike.to < from) continue
     const whom = `${fault} ${nodes.map(each => `n${each}`).join(' ')}${others.length > 0 ? ' | ' : ''}${others.map(each => `n${each}`).join(' ')}`
     lines.push({ at: strike.from, text: `- ${whom}` })
@@ -204,11 +214,11 @@ export function told(history: MeshHistory, story: MeshStory, further: readonly L
 
 const LINES_MAX = 80
 /** The timeline includes faults up to this long after the task's last event, because they may explain a missing run. */
-const AFTER_MS = 5000
+const TIMELINE_MARGIN_MS = 5000
 
-function dueOf(history: MeshHistory, story: MeshStory): number[] {
-  return story.ops.flatMap(({ spec }) =>
-    spec?.schedule.kind === 'at' ? [history.tasks?.atOf(spec.schedule.at) ?? 0] : [],
+function dueOf(history: MeshHistory, taskLog: MeshTaskLog): number[] {
+  return taskLog.ops.flatMap(({ spec }) =>
+    spec?.schedule.kind === 'at' ? [history.tasks?.toMonotonic(spec.schedule.at) ?? 0] : [],
   )
 }
 

@@ -6,37 +6,37 @@
 import { runsOf } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshStory } from '../tasks/mesh-op.ts'
+import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { told } from './task-story.ts'
-import { wasTroubled } from './trouble.ts'
+import { formatTimeline } from './task-story.ts'
+import { hadAnyFault } from './trouble.ts'
 
 /** Maximum start delay without faults. Tasks have a precision of one second. */
 export const LATE_MS_MAX = 1500
 /** Lateness is not checked for this long after a fault, because a takeover may wait for unresponsive nodes. */
 export const SETTLE_MS = 30_000
 /** Maximum shift of a run's timestamp to avoid a collision with another run, after a trigger or replacement. */
-export const MOVED_MS = 5
+export const COLLISION_SHIFT_MS = 5
 
 export const timeliness: MeshChecker = {
   name: 'timeliness',
   check(history, _plan, fail) {
     const { tasks } = history
     if (tasks === undefined) return
-    for (const story of tasks.stories.values()) {
-      const early = earlyStart(tasks, story)
-      const found = early ?? lateStart(history, tasks, story)
+    for (const taskLog of tasks.stories.values()) {
+      const early = earlyStart(tasks, taskLog)
+      const found = early ?? lateStart(history, tasks, taskLog)
       if (found !== undefined)
-        fail(`${found}\n${told(history, story)}`, early === undefined ? 'liveness' : 'safety')
+        fail(`${found}\n${formatTimeline(history, taskLog)}`, early === undefined ? 'liveness' : 'safety')
     }
   },
 }
 
-function earlyStart(tasks: TaskHistory, story: MeshStory): string | undefined {
-  const grace = story.ops.length > 1 ? MOVED_MS : 0
-  for (const { runId, instant, client, startedAt } of story.attempts) {
-    const wall = Math.floor(latestShown(tasks, startedAt))
+function earlyStart(tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
+  const grace = taskLog.ops.length > 1 ? COLLISION_SHIFT_MS : 0
+  for (const { runId, instant, client, startedAt } of taskLog.attempts) {
+    const wall = Math.floor(highestClockReading(tasks, startedAt))
     if (instant > wall + grace)
       return `${runId} started on n${client} at ${seconds(startedAt)}, ${instant - wall} ms before its instant`
   }
@@ -44,23 +44,26 @@ function earlyStart(tasks: TaskHistory, story: MeshStory): string | undefined {
 }
 
 /** The latest time that any clock has shown until `at`. A run that became due by a fast clock stays due. */
-function latestShown(tasks: TaskHistory, at: number): number {
+function highestClockReading(tasks: TaskHistory, at: number): number {
   const shown = tasks.skews.map((skew, i) =>
     skew.at > at ? at : Math.min(tasks.skewEnd(i) ?? at, at) + skew.ms,
   )
   return tasks.wallOffset + Math.max(at, ...shown)
 }
 
-function lateStart(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
+function lateStart(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
   // A resume or manual retry legitimately starts a run long after its due time.
-  if (story.loose || story.ops.some(({ method }) => method !== 'schedule' && method !== 'trigger'))
+  if (
+    taskLog.hasConcurrentCalls ||
+    taskLog.ops.some(({ method }) => method !== 'schedule' && method !== 'trigger')
+  )
     return undefined
-  for (const [runId, attempts] of runsOf(story)) {
+  for (const [runId, attempts] of runsOf(taskLog)) {
     const first = attempts[0] as Attempt
-    const due = Math.max(tasks.atOf(first.instant), madeAt(story, first))
+    const due = Math.max(tasks.toMonotonic(first.instant), knownSince(taskLog, first))
     const late = first.startedAt - due
-    if (late <= 0 || wasTroubled(history, due - SETTLE_MS, first.startedAt)) continue
-    history.most('lateness max, ms', Math.ceil(late))
+    if (late <= 0 || hadAnyFault(history, due - SETTLE_MS, first.startedAt)) continue
+    history.recordMax('lateness max, ms', Math.ceil(late))
     if (late > LATE_MS_MAX)
       return `${runId} started ${late.toFixed(0)} ms late, and nothing was the matter for long`
   }
@@ -68,11 +71,11 @@ function lateStart(history: MeshHistory, tasks: TaskHistory, story: MeshStory): 
 }
 
 /** Returns the latest time at which the mesh may have learned of the run. */
-function madeAt(story: MeshStory, first: Attempt): number {
-  if (story.parent !== undefined) {
-    const ends = story.parent.attempts.map(({ endedAt }) => endedAt ?? 0)
+function knownSince(taskLog: MeshTaskLog, first: Attempt): number {
+  if (taskLog.parent !== undefined) {
+    const ends = taskLog.parent.attempts.map(({ endedAt }) => endedAt ?? 0)
     return Math.max(...ends)
   }
-  const known = story.ops.flatMap(({ ackAt, sends }) => [ackAt ?? 0, ...sends.map(({ at }) => at)])
+  const known = taskLog.ops.flatMap(({ ackAt, sends }) => [ackAt ?? 0, ...sends.map(({ at }) => at)])
   return Math.max(0, ...known.filter(at => at <= first.startedAt))
 }

@@ -3,112 +3,121 @@
  * The results come from the injected faults and the membership views, never from the engines' decisions.
  */
 
-import type { MeshHistory, StrikeReport } from '../history.ts'
+import type { InjectedFault, MeshHistory } from '../history.ts'
 
 /** Faults that partition the network. */
-const CUTTING = ['halves', 'isolate', 'flip-flop', 'one-way', 'bridge', 'upgrade', 'lone-wipe']
+const PARTITION_FAULTS = ['halves', 'isolate', 'flip-flop', 'one-way', 'bridge', 'upgrade', 'lone-wipe']
 /** Faults that delay messages, which nodes may mistake for a partition. */
-const SLOWING = ['clog', 'swizzle', 'loss', 'slow-links']
+const DELAY_FAULTS = ['clog', 'swizzle', 'loss', 'slow-links']
 /** Faults that isolate one node from all others. */
-const ISOLATING = ['isolate', 'lone-wipe']
-const CLOGGING = ['clog', 'swizzle']
+const ISOLATION_FAULTS = ['isolate', 'lone-wipe']
+const CONGESTION_FAULTS = ['clog', 'swizzle']
 /** A node may act on stale data for this long after a partition or pause has ended. */
-export const HEAL_MS = 15_000
+export const CATCH_UP_MS = 15_000
 /** Maximum event delay on an overloaded machine (busy-machine.ts). */
 const BUSY_MS_MAX = 8000
 /** Faults that shut a process down gracefully. */
-const STOPPING = ['restart', 'restart-all', 'leave', 'replace', 'upgrade']
+const SHUTDOWN_FAULTS = ['restart', 'restart-all', 'leave', 'replace', 'upgrade']
 /** Faults that stop so many nodes that the remaining ones may lack acknowledged changes. */
-const MASSIVE = ['mass-crash', 'restart-all']
+const MASS_OUTAGE_FAULTS = ['mass-crash', 'restart-all']
 /** With this many nodes down, a range with three replicas may have lost its quorum. */
-export const SEVERAL = 2
+export const QUORUM_LOSS_COUNT = 2
 
-function overlaps({ from, to }: StrikeReport, since: number, until: number, healMs = HEAL_MS): boolean {
+function overlaps({ from, to }: InjectedFault, since: number, until: number, healMs = CATCH_UP_MS): boolean {
   return from <= until && to + healMs >= since
 }
 
 /** Whether there was a partition during or shortly before the interval. */
-export function wasCut(history: MeshHistory, since: number, until: number): boolean {
-  return history.strikes.some(each => CUTTING.includes(each.fault) && overlaps(each, since, until))
+export function hadPartition(history: MeshHistory, since: number, until: number): boolean {
+  return history.injectedFaults.some(
+    each => PARTITION_FAULTS.includes(each.fault) && overlaps(each, since, until),
+  )
 }
 
 /** Whether two independent owners may have changed the same task in the interval. */
-export function wasShaken(history: MeshHistory, since: number, until: number): boolean {
-  const kinds = [...CUTTING, ...SLOWING, ...MASSIVE, 'pause']
-  return history.strikes.some(each => kinds.includes(each.fault) && overlaps(each, since, until))
+export function mayHaveSplitBrain(history: MeshHistory, since: number, until: number): boolean {
+  const kinds = [...PARTITION_FAULTS, ...DELAY_FAULTS, ...MASS_OUTAGE_FAULTS, 'pause']
+  return history.injectedFaults.some(each => kinds.includes(each.fault) && overlaps(each, since, until))
 }
 
 /** Whether the node was partitioned or paused during or shortly before the interval. */
-export function wasDeaf(history: MeshHistory, node: number, since: number, until = since): boolean {
+export function wasPartitionedOrPaused(
+  history: MeshHistory,
+  node: number,
+  since: number,
+  until = since,
+): boolean {
   return (
-    wasCutOff(history, node, since, until) ||
-    history.strikes.some(
+    wasPartitioned(history, node, since, until) ||
+    history.injectedFaults.some(
       each => each.fault === 'pause' && each.nodes.includes(node) && overlaps(each, since, until),
     )
   )
 }
 
 /** Whether a link of the node was blocked during or shortly before the interval. */
-export function wasCutOff(history: MeshHistory, node: number, since: number, until = since): boolean {
+export function wasPartitioned(history: MeshHistory, node: number, since: number, until = since): boolean {
   return linkFaultsOf(history, node).some(each => overlaps(each, since, until))
 }
 
 /** The faults that blocked a link of the node. */
-export function linkFaultsOf(history: MeshHistory, node: number): StrikeReport[] {
-  return history.strikes.filter(each => {
-    if (ISOLATING.includes(each.fault)) return each.nodes.includes(node)
-    if (!CUTTING.includes(each.fault) && !CLOGGING.includes(each.fault)) return false
+export function linkFaultsOf(history: MeshHistory, node: number): InjectedFault[] {
+  return history.injectedFaults.filter(each => {
+    if (ISOLATION_FAULTS.includes(each.fault)) return each.nodes.includes(node)
+    if (!PARTITION_FAULTS.includes(each.fault) && !CONGESTION_FAULTS.includes(each.fault)) return false
     return each.nodes.includes(node) || each.others.includes(node)
   })
 }
 
 /** Whether the node's links were so slow that requests timed out, which acts like a partition. */
-export function wasTooFar(history: MeshHistory, node: number, since: number, until: number): boolean {
+export function hadSlowLinks(history: MeshHistory, node: number, since: number, until: number): boolean {
   const states = history.states.filter(each => each.node === node)
   return states.some(({ at, state }, i) => {
     const endsAt = states[i + 1]?.at ?? Number.POSITIVE_INFINITY
-    if (state !== 'cut-off' || at > until || endsAt + HEAL_MS < since) return false
+    if (state !== 'cut-off' || at > until || endsAt + CATCH_UP_MS < since) return false
     // An overloaded machine also has the state `cut-off`, so check for the fault itself.
-    return history.strikes.some(each => each.fault === 'slow-links' && overlaps(each, at, endsAt, 0))
+    return history.injectedFaults.some(each => each.fault === 'slow-links' && overlaps(each, at, endsAt, 0))
   })
 }
 
 /** Whether the node's machine was overloaded, so that its events may have been delayed in the interval. */
-export function wasBusy(history: MeshHistory, node: number, since: number, until: number): boolean {
-  return history.strikes.some(
+export function wasOverloaded(history: MeshHistory, node: number, since: number, until: number): boolean {
+  return history.injectedFaults.some(
     ({ fault, nodes, from, to }) =>
       fault === 'busy-machine' && nodes.includes(node) && from <= until && to + BUSY_MS_MAX >= since,
   )
 }
 
 /** Returns the maximum delay of the node's events from overload in the interval. */
-export function busyMs(history: MeshHistory, node: number, since: number, until: number): number {
-  return wasBusy(history, node, since, until) ? BUSY_MS_MAX : 0
+export function overloadDelayMs(history: MeshHistory, node: number, since: number, until: number): number {
+  return wasOverloaded(history, node, since, until) ? BUSY_MS_MAX : 0
 }
 
 /**
  * Returns the latest time at which a message from the interval may still be processed. Partitions, pauses and
  * congestion can all delay it.
  */
-export function heardUntil(history: MeshHistory, since: number, until: number): number {
-  const kinds = [...CUTTING, ...CLOGGING, 'pause']
-  const strikes = history.strikes.filter(
+export function latestDeliveryAt(history: MeshHistory, since: number, until: number): number {
+  const kinds = [...PARTITION_FAULTS, ...CONGESTION_FAULTS, 'pause']
+  const strikes = history.injectedFaults.filter(
     each => kinds.includes(each.fault) && overlaps(each, since, until, 0),
   )
-  const jams = history.jams.filter(({ from, to }) => from <= until && to >= since)
-  return Math.max(until, ...strikes.map(({ to }) => to + HEAL_MS), ...jams.map(({ to }) => to))
+  const jams = history.congestionPeriods.filter(({ from, to }) => from <= until && to >= since)
+  return Math.max(until, ...strikes.map(({ to }) => to + CATCH_UP_MS), ...jams.map(({ to }) => to))
 }
 
 /** Faults that affect only time zone data (see calendars.ts). */
-const PEACEFUL = ['old-zones']
+const TIME_ZONE_FAULTS = ['old-zones']
 
 /** Whether there was any fault, restart or view change in the interval. */
-export function wasTroubled(history: MeshHistory, since: number, until: number): boolean {
+export function hadAnyFault(history: MeshHistory, since: number, until: number): boolean {
   return (
-    history.strikes.some(each => !PEACEFUL.includes(each.fault) && overlaps(each, since, until)) ||
-    isIn(history.ends, since, until) ||
-    isIn(history.starts, since, until) ||
-    isIn(history.views, since, until)
+    history.injectedFaults.some(
+      each => !TIME_ZONE_FAULTS.includes(each.fault) && overlaps(each, since, until),
+    ) ||
+    hasEventIn(history.ends, since, until) ||
+    hasEventIn(history.starts, since, until) ||
+    hasEventIn(history.views, since, until)
   )
 }
 
@@ -125,24 +134,27 @@ interface RepeatSpan {
 /**
  * Returns the fault that explains why a run started although another attempt was running or had finished, or undefined.
  */
-export function reasonToRepeat(
+export function explainRestart(
   history: MeshHistory,
   { node, since, settledAt, until }: RepeatSpan,
 ): string | undefined {
   const ofNode = (each: { readonly node: number }): boolean => each.node === node
-  if (isIn(history.tasks?.workerLosses.filter(ofNode) ?? [], since, settledAt)) return 'worker loss'
-  const stops = history.strikes.filter(
-    each => STOPPING.includes(each.fault) && each.nodes.includes(node) && overlaps(each, since, settledAt, 0),
+  if (hasEventIn(history.tasks?.workerLosses.filter(ofNode) ?? [], since, settledAt)) return 'worker loss'
+  const stops = history.injectedFaults.filter(
+    each =>
+      SHUTDOWN_FAULTS.includes(each.fault) &&
+      each.nodes.includes(node) &&
+      overlaps(each, since, settledAt, 0),
   )
   // A stop aborts running attempts, and the next owner does not wait for the handlers to notice.
   if (stops.length > 0) return 'orderly stop'
-  if (isIn(history.ends.filter(ofNode), since, settledAt)) return 'crash'
-  const apart = reasonToBeApart(history, since, until)
+  if (hasEventIn(history.ends.filter(ofNode), since, settledAt)) return 'crash'
+  const apart = findPartitionOrPause(history, since, until)
   if (apart !== undefined) return apart
   // A new owner may not have reached a quorum.
-  if (mostDown(history, since, until) >= SEVERAL) return 'several down'
+  if (maxNodesDown(history, since, until) >= QUORUM_LOSS_COUNT) return 'several down'
   // A recent view change may have moved the range to an owner that lacks some changes.
-  if (isIn(history.views, since - HEAL_MS, settledAt)) return 'view change'
+  if (hasEventIn(history.views, since - CATCH_UP_MS, settledAt)) return 'view change'
   return undefined
 }
 
@@ -156,24 +168,26 @@ export function ranWithin(history: MeshHistory, node: number, since: number, unt
 }
 
 /** Returns whether a partition or a pause occurred anywhere in the mesh. Either can produce two independent owners. */
-export function reasonToBeApart(
+export function findPartitionOrPause(
   history: MeshHistory,
   since: number,
   until: number,
 ): 'partition' | 'pause' | undefined {
-  if (wasCut(history, since, until)) return 'partition'
-  const stood = history.strikes.some(each => each.fault === 'pause' && overlaps(each, since, until))
-  return stood ? 'pause' : undefined
+  if (hadPartition(history, since, until)) return 'partition'
+  const wasPaused = history.injectedFaults.some(
+    each => each.fault === 'pause' && overlaps(each, since, until),
+  )
+  return wasPaused ? 'pause' : undefined
 }
 
 /** Whether so many nodes were down that an owner may have activated without a quorum. */
 export function wereSeveralDown(history: MeshHistory, at: number): boolean {
-  return mostDown(history, at, at) >= SEVERAL
+  return maxNodesDown(history, at, at) >= QUORUM_LOSS_COUNT
 }
 
 /** Returns the highest number of nodes that were simultaneously down, paused or just restarted in the interval. */
-export function mostDown(history: MeshHistory, since: number, until: number): number {
-  const pauses = history.strikes
+export function maxNodesDown(history: MeshHistory, since: number, until: number): number {
+  const pauses = history.injectedFaults
     .filter(({ fault, from, to }) => fault === 'pause' && from <= until && to >= since)
     .flatMap(({ nodes, from, to }) => nodes.map(node => ({ node, from, to })))
   const nodes = new Set(history.ends.filter(({ at }) => at <= until).map(({ node }) => node))
@@ -184,7 +198,7 @@ export function mostDown(history: MeshHistory, since: number, until: number): nu
       .map(({ at }) => ({
         node,
         from: at,
-        to: (starts.find(start => start >= at) ?? Number.POSITIVE_INFINITY) + HEAL_MS,
+        to: (starts.find(start => start >= at) ?? Number.POSITIVE_INFINITY) + CATCH_UP_MS,
       }))
       .filter(({ to }) => to >= since)
   })
@@ -194,6 +208,6 @@ export function mostDown(history: MeshHistory, since: number, until: number): nu
   return Math.max(0, ...[since, ...spans.map(({ from }) => from)].map(downAt))
 }
 
-function isIn(reports: ReadonlyArray<{ readonly at: number }>, since: number, until: number): boolean {
+function hasEventIn(reports: ReadonlyArray<{ readonly at: number }>, since: number, until: number): boolean {
   return reports.some(({ at }) => at >= since && at <= until)
 }

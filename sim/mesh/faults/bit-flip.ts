@@ -5,14 +5,17 @@
  */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault } from './fault.ts'
+import { type MeshFault, randomDuration } from './fault.ts'
 
 export const bitFlip: MeshFault = {
   name: 'bit-flip',
   meanMs: 60_000,
-  takesNodes: true,
-  renewsStore: true,
-  plan: ({ random, size }) => ({ nodes: [below(random, size)], lastsMs: between(random, 500, 20_000) }),
+  disablesNodes: true,
+  removesMember: true,
+  plan: ({ random, size }) => ({
+    nodes: [below(random, size)],
+    lastsMs: randomDuration(random, 500, 20_000),
+  }),
   strike({ nodesOf, random, history }, { nodes }) {
     const [node] = nodesOf(nodes)
     if (random.float() < 0.5) node?.kill()

@@ -4,17 +4,21 @@
  */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault, namesOf, shuffled } from './fault.ts'
+import { type MeshFault, namesOf, randomDuration, randomPermutation } from './fault.ts'
 
 export const bridge: MeshFault = {
   name: 'bridge',
   meanMs: 45_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan({ random, size, isGentle }) {
     if (isGentle || size < 3) return undefined
-    const rest = shuffled(random, size).slice(1)
+    const rest = randomPermutation(random, size).slice(1)
     const count = 1 + below(random, rest.length - 1)
-    return { nodes: rest.slice(0, count), others: rest.slice(count), lastsMs: between(random, 500, 60_000) }
+    return {
+      nodes: rest.slice(0, count),
+      others: rest.slice(count),
+      lastsMs: randomDuration(random, 500, 60_000),
+    }
   },
   strike({ nodesOf, disturb, trace }, { nodes, others }) {
     const [one, other] = [nodesOf(nodes), nodesOf(others)]

@@ -4,24 +4,24 @@
  */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault, namesOf, shuffled } from './fault.ts'
+import { type MeshFault, namesOf, randomDuration, randomPermutation } from './fault.ts'
 
 /** Bounds for the maximum delay of one injection. */
-const WORST_MS = [1000, 8000] as const
+const PEAK_DELAY_MS = [1000, 8000] as const
 /** Bounds for the interval at which the delay changes. */
-const CHANGES_MS = [500, 3000] as const
+const CHANGE_INTERVAL_MS = [500, 3000] as const
 
 export const busyMachine: MeshFault = {
   name: 'busy-machine',
   meanMs: 30_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan({ random, size }) {
     const isShared = random.float() < 0.6
     return {
       // Either all nodes share the overloaded machine, or only one node runs on it.
-      nodes: isShared ? shuffled(random, size) : [below(random, size)],
-      lastsMs: between(random, 2000, 30_000),
-      amount: between(random, ...WORST_MS),
+      nodes: isShared ? randomPermutation(random, size) : [below(random, size)],
+      lastsMs: randomDuration(random, 2000, 30_000),
+      amount: randomDuration(random, ...PEAK_DELAY_MS),
     }
   },
   strike({ nodesOf, random, clock, trace }, { nodes, amount = 1000 }) {
@@ -31,7 +31,10 @@ export const busyMachine: MeshFault = {
     const change = (): void => {
       if (isOver) return
       for (const node of busy) node.lag(Math.max(1, amount * random.float()))
-      clock.setTimer(CHANGES_MS[0] + random.float() * (CHANGES_MS[1] - CHANGES_MS[0]), change)
+      clock.setTimer(
+        CHANGE_INTERVAL_MS[0] + random.float() * (CHANGE_INTERVAL_MS[1] - CHANGE_INTERVAL_MS[0]),
+        change,
+      )
     }
     change()
     return () => {

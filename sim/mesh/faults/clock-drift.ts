@@ -1,7 +1,7 @@
 /** Makes a node's wall clock run up to 5% fast or slow, and then corrects it. */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault } from './fault.ts'
+import { type MeshFault, randomDuration } from './fault.ts'
 
 const STEP_MS = 1000
 /** Maximum drift per second. */
@@ -10,10 +10,10 @@ const DRIFT_MS_MAX = 50
 export const clockDrift: MeshFault = {
   name: 'clock-drift',
   meanMs: 40_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan: ({ random, size }) => ({
     nodes: [below(random, size)],
-    lastsMs: between(random, 10_000, 90_000),
+    lastsMs: randomDuration(random, 10_000, 90_000),
     amount: Math.round((random.float() * 2 - 1) * DRIFT_MS_MAX),
   }),
   strike({ nodesOf, clock, trace }, { nodes, amount = 0 }) {

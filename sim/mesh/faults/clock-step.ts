@@ -6,10 +6,10 @@ import type { MeshFault } from './fault.ts'
 export const clockStep: MeshFault = {
   name: 'clock-step',
   meanMs: 30_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan({ random, size, hasTasks }) {
-    const far = random.float() < 0.7 || hasTasks ? 5000 : 900_000
-    const amount = Math.round((random.float() * 2 - 1) * far)
+    const stepMsMax = random.float() < 0.7 || hasTasks ? 5000 : 900_000
+    const amount = Math.round((random.float() * 2 - 1) * stepMsMax)
     return { nodes: [below(random, size)], lastsMs: 1000, amount }
   },
   strike({ nodesOf, trace }, { nodes, amount = 0 }) {

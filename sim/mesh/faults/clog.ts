@@ -1,14 +1,14 @@
 /** Holds the messages from one node to some others for a while, and then delivers them in a burst. */
 
-import { between, type MeshFault, namesOf, oneAndMinority } from './fault.ts'
+import { type MeshFault, namesOf, oneAndMinority, randomDuration } from './fault.ts'
 
 export const clog: MeshFault = {
   name: 'clog',
   meanMs: 30_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan({ random, size }) {
     const { one, few } = oneAndMinority(random, size)
-    return { nodes: [one], others: few, lastsMs: between(random, 200, 25_000) }
+    return { nodes: [one], others: few, lastsMs: randomDuration(random, 200, 25_000) }
   },
   strike({ nodesOf, disturb, trace }, { nodes, others }) {
     const [from, to] = [nodesOf(nodes), nodesOf(others)]

@@ -1,13 +1,16 @@
 /** Fills a node's disk for a while. The node must wait for space, and return errors to callers. */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault } from './fault.ts'
+import { type MeshFault, randomDuration } from './fault.ts'
 
 export const diskFull: MeshFault = {
   name: 'disk-full',
   meanMs: 40_000,
-  takesNodes: true,
-  plan: ({ random, size }) => ({ nodes: [below(random, size)], lastsMs: between(random, 200, 30_000) }),
+  disablesNodes: true,
+  plan: ({ random, size }) => ({
+    nodes: [below(random, size)],
+    lastsMs: randomDuration(random, 200, 30_000),
+  }),
   strike({ nodesOf, trace }, { nodes }) {
     const [node] = nodesOf(nodes)
     trace.note(`the disk of ${node?.name} is full`)

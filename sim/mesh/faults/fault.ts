@@ -4,16 +4,16 @@
  */
 
 import type { Random } from '../../../src/ports/random.ts'
-import type { Disturbance } from '../../network/link.ts'
+import type { LinkFault } from '../../network/link.ts'
 import { below } from '../../seeded-random.ts'
 import type { Trace } from '../../trace.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshNode } from '../node.ts'
-import type { Night } from '../tasks/calendar-draws.ts'
+import type { DstTransition } from '../tasks/calendar-draws.ts'
 
 /** The targets, duration and strength of one fault injection. */
-interface StrikeShape {
+interface FaultParameters {
   /** Duration of the fault. */
   readonly lastsMs: number
   readonly nodes: readonly number[]
@@ -23,7 +23,7 @@ interface StrikeShape {
   readonly amount?: number
 }
 
-export interface Strike extends StrikeShape {
+export interface PlannedFault extends FaultParameters {
   readonly fault: string
   /** Start time, relative to the start of the fault phase. */
   readonly atMs: number
@@ -48,12 +48,12 @@ export interface MeshContext {
   readonly history: MeshHistory
   readonly nodes: readonly MeshNode[]
   /** The daylight saving transition during this simulation, if any. */
-  readonly night: Night | undefined
+  readonly night: DstTransition | undefined
   /**
    * Applies a fault to all links from `from` to `to`, and recomputes node health. Returns a function that ends the
    * fault.
    */
-  disturb(from: readonly MeshNode[], to: readonly MeshNode[], disturbance: Disturbance): () => void
+  disturb(from: readonly MeshNode[], to: readonly MeshNode[], disturbance: LinkFault): () => void
   /** Disconnects a node's worker, and kills it if `dies` is true. Returns a function that reconnects it. */
   loseWorker(node: MeshNode, dies: boolean): () => void
   /** Looks nodes up by number. */
@@ -65,19 +65,19 @@ export interface MeshFault {
   /** Mean time between two injections. */
   readonly meanMs: number
   /** Whether the fault disables a node's process or disk. A node has at most one such fault at a time. */
-  readonly takesNodes: boolean
+  readonly disablesNodes: boolean
   /**
    * Whether the fault permanently removes a member's data or identity. The planner limits the number of such faults.
    */
-  readonly renewsStore?: boolean
+  readonly removesMember?: boolean
   /** Plans one injection. Returns undefined if the fault does not apply to this mesh. */
-  plan(context: PlanContext): StrikeShape | undefined
+  plan(context: PlanContext): FaultParameters | undefined
   /** Injects the fault. Returns a function that ends it. */
-  strike(context: MeshContext, strike: Strike): () => void
+  strike(context: MeshContext, strike: PlannedFault): () => void
 }
 
 /** The numbers 0 to size-1 in random order. */
-export function shuffled(random: Random, size: number): number[] {
+export function randomPermutation(random: Random, size: number): number[] {
   const numbers = Array.from({ length: size }, (_, at) => at)
   for (let at = size - 1; at > 0; at--) {
     const other = below(random, at + 1)
@@ -90,7 +90,7 @@ export function shuffled(random: Random, size: number): number[] {
 
 /** Picks one node, and a group of others small enough that the node still reaches a majority without them. */
 export function oneAndMinority(random: Random, size: number): { one: number; few: number[] } {
-  const [one, ...rest] = shuffled(random, size) as [number, ...number[]]
+  const [one, ...rest] = randomPermutation(random, size) as [number, ...number[]]
   const most = Math.ceil(size / 2) - 1
   return { one, few: rest.slice(0, 1 + below(random, most)) }
 }
@@ -100,6 +100,6 @@ export function namesOf(nodes: readonly MeshNode[]): string {
 }
 
 /** Picks a random duration, biased towards the minimum. */
-export function between(random: Random, leastMs: number, mostMs: number): number {
+export function randomDuration(random: Random, leastMs: number, mostMs: number): number {
   return leastMs + random.float() ** 2 * (mostMs - leastMs)
 }

@@ -1,18 +1,18 @@
 /** Makes the links between one node and some others flap: they go down or come back every 20 s. */
 
-import { between, type MeshFault, namesOf, oneAndMinority, shuffled } from './fault.ts'
+import { type MeshFault, namesOf, oneAndMinority, randomDuration, randomPermutation } from './fault.ts'
 
 const FLIP_MS = 20_000
 
 export const flipFlop: MeshFault = {
   name: 'flip-flop',
   meanMs: 60_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan({ random, size, isGentle }) {
     const { one, few } = oneAndMinority(random, size)
     const others =
-      isGentle || random.float() < 0.5 ? few : shuffled(random, size).filter(each => each !== one)
-    return { nodes: [one], others, lastsMs: between(random, 2 * FLIP_MS, 8 * FLIP_MS) }
+      isGentle || random.float() < 0.5 ? few : randomPermutation(random, size).filter(each => each !== one)
+    return { nodes: [one], others, lastsMs: randomDuration(random, 2 * FLIP_MS, 8 * FLIP_MS) }
   },
   strike({ nodesOf, disturb, clock, trace }, { nodes, others }) {
     const [one, rest] = [nodesOf(nodes), nodesOf(others)]

@@ -1,17 +1,21 @@
 /** Partitions the mesh into two groups of random size. */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault, namesOf, shuffled } from './fault.ts'
+import { type MeshFault, namesOf, randomDuration, randomPermutation } from './fault.ts'
 
 export const halves: MeshFault = {
   name: 'halves',
   meanMs: 60_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan({ random, size, isGentle }) {
     if (isGentle) return undefined
-    const all = shuffled(random, size)
+    const all = randomPermutation(random, size)
     const count = 1 + below(random, size - 1)
-    return { nodes: all.slice(0, count), others: all.slice(count), lastsMs: between(random, 500, 90_000) }
+    return {
+      nodes: all.slice(0, count),
+      others: all.slice(count),
+      lastsMs: randomDuration(random, 500, 90_000),
+    }
   },
   strike({ nodesOf, disturb, trace }, { nodes, others }) {
     const [one, other] = [nodesOf(nodes), nodesOf(others)]

@@ -4,16 +4,18 @@ import { below } from '../../seeded-random.ts'
 import type { MeshFault } from './fault.ts'
 
 /** Minimum number of remaining nodes, so that every range can still have three replicas. */
-const LEFT_MIN = 4
+const REMAINING_NODES_MIN = 4
 
 export const leave: MeshFault = {
   name: 'leave',
   meanMs: 90_000,
-  takesNodes: true,
-  renewsStore: true,
+  disablesNodes: true,
+  removesMember: true,
   // The planner guarantees that a majority of the original members remains.
   plan: ({ random, size }) =>
-    Math.floor(size / 2) + 1 < LEFT_MIN ? undefined : { nodes: [below(random, size)], lastsMs: 10_000 },
+    Math.floor(size / 2) + 1 < REMAINING_NODES_MIN
+      ? undefined
+      : { nodes: [below(random, size)], lastsMs: 10_000 },
   strike({ nodesOf }, { nodes }) {
     const [node] = nodesOf(nodes)
     void node?.leave()

@@ -3,17 +3,17 @@
  * replicating them.
  */
 
-import { between, type MeshFault, shuffled } from './fault.ts'
+import { type MeshFault, randomDuration, randomPermutation } from './fault.ts'
 
 export const loneWipe: MeshFault = {
   name: 'lone-wipe',
   meanMs: 40_000,
-  takesNodes: true,
-  renewsStore: true,
+  disablesNodes: true,
+  removesMember: true,
   plan({ random, size, isGentle }) {
     if (isGentle || size < 3) return undefined
-    const [one, ...others] = shuffled(random, size) as [number, ...number[]]
-    return { nodes: [one], others, lastsMs: between(random, 3000, 20_000) }
+    const [one, ...others] = randomPermutation(random, size) as [number, ...number[]]
+    return { nodes: [one], others, lastsMs: randomDuration(random, 3000, 20_000) }
   },
   strike({ nodesOf, disturb, clock, trace }, { nodes, others, lastsMs }) {
     const [one, rest] = [nodesOf(nodes), nodesOf(others)]

@@ -1,14 +1,14 @@
 /** Makes every link lose up to 30% of its packets. */
 
-import { between, type MeshFault } from './fault.ts'
+import { type MeshFault, randomDuration } from './fault.ts'
 
 export const loss: MeshFault = {
   name: 'loss',
   meanMs: 40_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan: ({ random }) => ({
     nodes: [],
-    lastsMs: between(random, 5000, 120_000),
+    lastsMs: randomDuration(random, 5000, 120_000),
     amount: random.float() < 0.3 ? 0.3 : 0.3 * random.float(),
   }),
   strike({ nodes, disturb, trace }, { amount = 0.3 }) {

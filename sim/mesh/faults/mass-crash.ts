@@ -1,16 +1,16 @@
 /** Crashes up to ten nodes simultaneously, leaving at least two. */
 
-import { between, type MeshFault, shuffled } from './fault.ts'
+import { type MeshFault, randomDuration, randomPermutation } from './fault.ts'
 
 export const massCrash: MeshFault = {
   name: 'mass-crash',
   meanMs: 90_000,
-  takesNodes: true,
+  disablesNodes: true,
   plan({ random, size }) {
     const count = Math.min(10, size - 2)
     if (count < 2) return undefined
-    const nodes = shuffled(random, size).slice(0, count)
-    return { nodes, lastsMs: between(random, 5000, 90_000), amount: random.float() }
+    const nodes = randomPermutation(random, size).slice(0, count)
+    return { nodes, lastsMs: randomDuration(random, 5000, 90_000), amount: random.float() }
   },
   strike({ nodesOf }, { nodes, amount = 0 }) {
     const dead = nodesOf(nodes)

@@ -4,17 +4,17 @@
  */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault, namesOf, shuffled } from './fault.ts'
+import { type MeshFault, namesOf, randomDuration, randomPermutation } from './fault.ts'
 
 const WEEK_MS = 7 * 86_400_000
 
 export const oldZones: MeshFault = {
   name: 'old-zones',
   meanMs: 25_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan: ({ random, size }) => ({
-    nodes: shuffled(random, size).slice(0, 1 + below(random, size - 1)),
-    lastsMs: between(random, 10_000, 180_000),
+    nodes: randomPermutation(random, size).slice(0, 1 + below(random, size - 1)),
+    lastsMs: randomDuration(random, 10_000, 180_000),
     amount: random.float() < 0.5 ? WEEK_MS : -WEEK_MS,
   }),
   strike({ nodesOf, history, trace, night }, { nodes: numbers, amount = 0 }) {

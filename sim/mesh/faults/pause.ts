@@ -4,7 +4,7 @@
  */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault } from './fault.ts'
+import { type MeshFault, randomDuration } from './fault.ts'
 
 /** Maximum time from wake-up until the network is available. */
 const NETWORK_MS_MAX = 12_000
@@ -12,9 +12,9 @@ const NETWORK_MS_MAX = 12_000
 export const pause: MeshFault = {
   name: 'pause',
   meanMs: 30_000,
-  takesNodes: true,
+  disablesNodes: true,
   plan({ random, size, isGentle }) {
-    const shape = { nodes: [below(random, size)], lastsMs: between(random, 200, 30_000) }
+    const shape = { nodes: [below(random, size)], lastsMs: randomDuration(random, 200, 30_000) }
     // Derive these values from the duration's fractional part, so that the seed's random sequence is unchanged.
     const [isSuspended, share] = [shape.lastsMs % 1 < 0.5, (shape.lastsMs * 2) % 1]
     return isGentle || !isSuspended ? shape : { ...shape, amount: share * share * NETWORK_MS_MAX }

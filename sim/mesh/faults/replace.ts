@@ -4,21 +4,25 @@
  */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshContext, type MeshFault } from './fault.ts'
+import { type MeshContext, type MeshFault, randomDuration } from './fault.ts'
 
 /** Retry interval for `forget`, which fails while the mesh still considers the member live. */
-const AGAIN_MS = 3000
-const TRIES = 30
+const FORGET_RETRY_MS = 3000
+const FORGET_ATTEMPTS = 30
 
 export const replace: MeshFault = {
   name: 'replace',
   meanMs: 90_000,
-  takesNodes: true,
-  renewsStore: true,
+  disablesNodes: true,
+  removesMember: true,
   plan: ({ random, size }) =>
     size < 4
       ? undefined
-      : { nodes: [below(random, size)], lastsMs: between(random, 8000, 30_000), amount: random.float() },
+      : {
+          nodes: [below(random, size)],
+          lastsMs: randomDuration(random, 8000, 30_000),
+          amount: random.float(),
+        },
   strike(context, { nodes, amount = 0 }) {
     const [node] = context.nodesOf(nodes)
     if (node === undefined) return () => {}
@@ -30,7 +34,7 @@ export const replace: MeshFault = {
       node.kill()
       node.wipe()
       node.start()
-      if (!isGraceful && store !== undefined) forget(context, store, node.number, TRIES)
+      if (!isGraceful && store !== undefined) forget(context, store, node.number, FORGET_ATTEMPTS)
     }
   },
 }
@@ -38,14 +42,14 @@ export const replace: MeshFault = {
 function forget(
   context: MeshContext,
   store: Parameters<MeshContext['nodes'][number]['forget']>[0],
-  apart: number,
-  left: number,
+  replacedNode: number,
+  attemptsLeft: number,
 ): void {
   const { clock, nodes, history } = context
-  if (left === 0) return
-  const other = nodes.find(each => each.isUp && !each.isPaused && each.number !== apart)
+  if (attemptsLeft === 0) return
+  const other = nodes.find(each => each.isUp && !each.isPaused && each.number !== replacedNode)
   const again = (): void => {
-    clock.setTimer(AGAIN_MS, () => forget(context, store, apart, left - 1))
+    clock.setTimer(FORGET_RETRY_MS, () => forget(context, store, replacedNode, attemptsLeft - 1))
   }
   if (other === undefined) return again()
   other.forget(store).then(() => history.count('stores forgotten'), again)

@@ -1,16 +1,16 @@
 /** Stops the whole mesh, gracefully or by a power failure, and restarts the nodes at staggered times. */
 
-import { between, type MeshFault, shuffled } from './fault.ts'
+import { type MeshFault, randomDuration, randomPermutation } from './fault.ts'
 
 const SPREAD_MS_MAX = 8000
 
 export const restartAll: MeshFault = {
   name: 'restart-all',
   meanMs: 90_000,
-  takesNodes: true,
+  disablesNodes: true,
   plan: ({ random, size }) => ({
-    nodes: shuffled(random, size),
-    lastsMs: between(random, 1000, 40_000),
+    nodes: randomPermutation(random, size),
+    lastsMs: randomDuration(random, 1000, 40_000),
     amount: random.float(),
   }),
   strike({ nodes: all, random, clock, trace }, { amount = 0 }) {

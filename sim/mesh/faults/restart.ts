@@ -1,7 +1,7 @@
 /** Shuts a node down gracefully and restarts it. Running attempts get either the default grace period or none. */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault } from './fault.ts'
+import { type MeshFault, randomDuration } from './fault.ts'
 
 /** The default grace period of `close()`. */
 export const GRACE_MS = 10_000
@@ -9,10 +9,10 @@ export const GRACE_MS = 10_000
 export const restart: MeshFault = {
   name: 'restart',
   meanMs: 40_000,
-  takesNodes: true,
+  disablesNodes: true,
   plan: ({ random, size }) => ({
     nodes: [below(random, size)],
-    lastsMs: between(random, 500, 30_000),
+    lastsMs: randomDuration(random, 500, 30_000),
     amount: random.float(),
   }),
   strike({ nodesOf }, { nodes, amount = 0 }) {

@@ -1,16 +1,16 @@
 /** Restores a node's disk from an image taken one or two restarts earlier. The mesh must detect the rollback. */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault } from './fault.ts'
+import { type MeshFault, randomDuration } from './fault.ts'
 
 export const rollback: MeshFault = {
   name: 'rollback',
   meanMs: 60_000,
-  takesNodes: true,
-  renewsStore: true,
+  disablesNodes: true,
+  removesMember: true,
   plan: ({ random, size }) => ({
     nodes: [below(random, size)],
-    lastsMs: between(random, 5000, 30_000),
+    lastsMs: randomDuration(random, 5000, 30_000),
     amount: 1 + below(random, 2),
   }),
   strike({ nodesOf, clock, history }, { nodes, lastsMs, amount = 1 }) {

@@ -3,22 +3,26 @@
  * killed.
  */
 
-import { type MeshFault, shuffled } from './fault.ts'
+import { type MeshFault, randomPermutation } from './fault.ts'
 import { GRACE_MS } from './restart.ts'
 
 /** Bounds for each node's downtime, and for the gap before the next node stops. */
-const AWAY_MS = [200, 2000] as const
-const PEACE_MS = [500, 4000] as const
+const DOWNTIME_MS = [200, 2000] as const
+const GAP_MS = [500, 4000] as const
 /** Time budgeted for each shutdown. */
 const STOP_MS = 1500
 
 export const rollingRestart: MeshFault = {
   name: 'rolling-restart',
   meanMs: 60_000,
-  takesNodes: true,
+  disablesNodes: true,
   plan({ random, size }) {
     const amount = random.float()
-    return { nodes: shuffled(random, size), lastsMs: size * (STOP_MS + AWAY_MS[1] + PEACE_MS[1]), amount }
+    return {
+      nodes: randomPermutation(random, size),
+      lastsMs: size * (STOP_MS + DOWNTIME_MS[1] + GAP_MS[1]),
+      amount,
+    }
   },
   strike({ nodesOf, random, clock, trace }, { nodes, amount = 0 }) {
     const all = nodesOf(nodes)
@@ -34,9 +38,9 @@ export const rollingRestart: MeshFault = {
       if (isKilled) node.kill()
       const ended = isKilled ? Promise.resolve() : node.stop(GRACE_MS)
       void ended.then(() => {
-        clock.setTimer(between(AWAY_MS), () => {
+        clock.setTimer(between(DOWNTIME_MS), () => {
           node.start()
-          clock.setTimer(between(PEACE_MS), () => next(at + 1))
+          clock.setTimer(between(GAP_MS), () => next(at + 1))
         })
       })
     }

@@ -1,15 +1,15 @@
 /** The disk of a node is many times slower, as when another program uses it. */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault } from './fault.ts'
+import { type MeshFault, randomDuration } from './fault.ts'
 
 export const slowDisk: MeshFault = {
   name: 'slow-disk',
   meanMs: 45_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan: ({ random, size }) => ({
     nodes: [below(random, size)],
-    lastsMs: between(random, 500, 20_000),
+    lastsMs: randomDuration(random, 500, 20_000),
     amount: 5 + random.float() ** 2 * 400,
   }),
   strike({ nodesOf, trace }, { nodes, amount = 10 }) {

@@ -4,15 +4,15 @@
  */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault, shuffled } from './fault.ts'
+import { type MeshFault, randomDuration, randomPermutation } from './fault.ts'
 
 export const slowLinks: MeshFault = {
   name: 'slow-links',
   meanMs: 40_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan: ({ random, size }) => ({
-    nodes: shuffled(random, size).slice(0, 1 + below(random, size)),
-    lastsMs: between(random, 2000, 60_000),
+    nodes: randomPermutation(random, size).slice(0, 1 + below(random, size)),
+    lastsMs: randomDuration(random, 2000, 60_000),
     amount: 10 ** (1 + 1.7 * random.float()),
   }),
   strike({ nodes: all, nodesOf, disturb, trace }, { nodes, amount = 10 }) {

@@ -4,23 +4,23 @@
  */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault, namesOf, shuffled } from './fault.ts'
+import { type MeshFault, namesOf, randomDuration, randomPermutation } from './fault.ts'
 
 export const swizzle: MeshFault = {
   name: 'swizzle',
   meanMs: 45_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan({ random, size, isGentle }) {
     if (isGentle || size < 3) return undefined
-    const nodes = shuffled(random, size).slice(0, 1 + below(random, size))
-    return { nodes, lastsMs: between(random, 1000, 40_000) }
+    const nodes = randomPermutation(random, size).slice(0, 1 + below(random, size))
+    return { nodes, lastsMs: randomDuration(random, 1000, 40_000) }
   },
   strike({ nodesOf, nodes: all, disturb, clock, random, trace }, { nodes, lastsMs }) {
     const clogged = nodesOf(nodes)
     trace.note(`one after the other is clogged: ${namesOf(clogged)}`)
     const ends = new Set<() => void>()
     let isOver = false
-    const order = shuffled(random, clogged.length)
+    const order = randomPermutation(random, clogged.length)
     for (const [at, node] of clogged.entries()) {
       const others = all.filter(each => each !== node)
       clock.setTimer((lastsMs / 2) * (at / clogged.length), () => {

@@ -3,18 +3,18 @@
  * guarantee during the upgrade is that no task is lost.
  */
 
-import { type MeshFault, shuffled } from './fault.ts'
+import { type MeshFault, randomPermutation } from './fault.ts'
 import { GRACE_MS } from './restart.ts'
 
 /** Bounds for the time between the upgrades of two nodes. */
-const TURN_MS = [1000, 5000] as const
+const UPGRADE_GAP_MS = [1000, 5000] as const
 
 export const upgrade: MeshFault = {
   name: 'upgrade',
   meanMs: 60_000,
-  takesNodes: true,
+  disablesNodes: true,
   plan: ({ random, size, isGentle }) =>
-    isGentle ? undefined : { nodes: shuffled(random, size), lastsMs: size * TURN_MS[1] },
+    isGentle ? undefined : { nodes: randomPermutation(random, size), lastsMs: size * UPGRADE_GAP_MS[1] },
   strike({ nodes: all, nodesOf, random, clock, trace }, { nodes }) {
     const wire = Math.max(...all.map(node => node.wire)) + 1
     trace.note(`all get wire ${wire}, one after the other`)
@@ -25,7 +25,9 @@ export const upgrade: MeshFault = {
         node.wire = wire
         node.start()
       })
-      clock.setTimer(TURN_MS[0] + random.float() * (TURN_MS[1] - TURN_MS[0]), () => next(rest))
+      clock.setTimer(UPGRADE_GAP_MS[0] + random.float() * (UPGRADE_GAP_MS[1] - UPGRADE_GAP_MS[0]), () =>
+        next(rest),
+      )
     }
     next(nodesOf(nodes))
     return () => {

@@ -1,14 +1,14 @@
 /** Restarts a node with an empty disk. It joins as a new member, and the old member never returns. */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault } from './fault.ts'
+import { type MeshFault, randomDuration } from './fault.ts'
 
 export const wipe: MeshFault = {
   name: 'wipe',
   meanMs: 60_000,
-  takesNodes: true,
-  renewsStore: true,
-  plan: ({ random, size }) => ({ nodes: [below(random, size)], lastsMs: between(random, 50, 20_000) }),
+  disablesNodes: true,
+  removesMember: true,
+  plan: ({ random, size }) => ({ nodes: [below(random, size)], lastsMs: randomDuration(random, 50, 20_000) }),
   strike({ nodesOf, random }, { nodes }) {
     const [node] = nodesOf(nodes)
     if (random.float() < 0.5) node?.kill()

@@ -1,15 +1,15 @@
 /** Disconnects a node's worker while attempts are running, and sometimes kills the worker's process. */
 
 import { below } from '../../seeded-random.ts'
-import { between, type MeshFault } from './fault.ts'
+import { type MeshFault, randomDuration } from './fault.ts'
 
 export const workerLoss: MeshFault = {
   name: 'worker-loss',
   meanMs: 25_000,
-  takesNodes: false,
+  disablesNodes: false,
   plan: ({ random, size }) => ({
     nodes: [below(random, size)],
-    lastsMs: between(random, 50, 10_000),
+    lastsMs: randomDuration(random, 50, 10_000),
     amount: random.float(),
   }),
   strike({ nodesOf, loseWorker, trace }, { nodes, amount = 0 }) {

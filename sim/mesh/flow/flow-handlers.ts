@@ -4,7 +4,7 @@
  */
 
 import type { Run } from '../../../src/api/handlers/run.ts'
-import { type HandlerLimit, handlerLimitOf, type Rate, rateText } from '../../../src/model/task/limits.ts'
+import { type HandlerLimit, parseHandlerLimit, type Rate, rateText } from '../../../src/model/task/limits.ts'
 import type { Application } from '../tasks/front-worker.ts'
 import type { FlowHandler, FlowHistory } from './flow-history.ts'
 
@@ -28,7 +28,7 @@ export interface FlowPayload {
 const LIMITS: ReadonlyMap<string, HandlerLimit> = new Map([
   [
     'paced',
-    handlerLimitOf([
+    parseHandlerLimit([
       { concurrency: PACED_MAX, rate: rateText(PACED_RATE) },
       { concurrency: PACED_TENANT_MAX, per: 'tenant' },
     ]),
@@ -39,15 +39,15 @@ export function flowApplication(node: number, history: FlowHistory): Application
   return {
     name: 'flow',
     limits: LIMITS,
-    lost: () => history.lost(node),
+    lost: () => history.recordDisconnect(node),
     handlers: sleep => {
       const handle =
         (handler: FlowHandler) =>
         async ({ taskId, attempt, payload }: Run<FlowPayload>): Promise<void> => {
           const { tenant, ms, fails } = payload
-          const entry = history.enter({ handler, tenant, taskId, attempt, node })
+          const entry = history.recordStart({ handler, tenant, taskId, attempt, node })
           await sleep(ms)
-          history.leave(entry, attempt > fails)
+          history.recordEnd(entry, attempt > fails)
           if (attempt <= fails) throw new Error(`try ${attempt}`)
         }
       return { paced: handle('paced'), sequence: handle('sequence') }

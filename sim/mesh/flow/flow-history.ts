@@ -1,18 +1,18 @@
 /** Records the handler invocations of the flow-control workload for its checker. */
 
-import type { MeshStory } from '../tasks/mesh-op.ts'
+import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 
 /** `paced` has concurrency and rate limits. `sequence` runs each tenant's tasks in order. */
 export type FlowHandler = 'paced' | 'sequence'
 
 export interface FlowTask {
-  readonly story: MeshStory
+  readonly story: MeshTaskLog
   readonly handler: FlowHandler
   readonly tenant: string
 }
 
 /** One invocation of a handler. */
-export interface FlowEntry {
+export interface FlowInvocation {
   readonly handler: FlowHandler
   readonly tenant: string
   readonly taskId: string
@@ -29,20 +29,20 @@ export class FlowHistory {
   readonly #now: () => number
   readonly tasks: FlowTask[] = []
   /** All invocations in chronological order. */
-  readonly entries: FlowEntry[] = []
+  readonly entries: FlowInvocation[] = []
 
   constructor(now: () => number) {
     this.#now = now
   }
 
-  enter(entry: Omit<FlowEntry, 'at' | 'endedAt' | 'isCompleted' | 'lostAt'>): FlowEntry {
+  recordStart(entry: Omit<FlowInvocation, 'at' | 'endedAt' | 'isCompleted' | 'lostAt'>): FlowInvocation {
     const never = Number.POSITIVE_INFINITY
     const entered = { ...entry, at: this.#now(), endedAt: never, isCompleted: false, lostAt: never }
     this.entries.push(entered)
     return entered
   }
 
-  leave(entry: FlowEntry, isCompleted: boolean): void {
+  recordEnd(entry: FlowInvocation, isCompleted: boolean): void {
     entry.endedAt = this.#now()
     entry.isCompleted = isCompleted
   }
@@ -57,7 +57,7 @@ export class FlowHistory {
   }
 
   /** Marks a node's running invocations as lost, because its worker disconnected. */
-  lost(node: number): void {
+  recordDisconnect(node: number): void {
     for (const entry of this.entries)
       if (entry.node === node && entry.endedAt === Number.POSITIVE_INFINITY)
         entry.lostAt = Math.min(entry.lostAt, this.#now())

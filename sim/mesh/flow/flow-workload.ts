@@ -4,15 +4,15 @@
  * expected order is known.
  */
 
-import { idAt, placeOf } from '../../../src/model/task/ids.ts'
+import { findIdInSlot, hashSlotOfSequence } from '../../../src/model/task/ids.ts'
 import type { Random } from '../../../src/ports/random.ts'
 import { Arrivals } from '../../arrivals.ts'
-import { newStory } from '../../history.ts'
+import { newTaskLog } from '../../history.ts'
 import { pickOf } from '../../seeded-random.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshClient } from '../tasks/mesh-client.ts'
 import type { MeshOp } from '../tasks/mesh-op.ts'
-import { isAnswered, LASTING_RETRY, specOf } from '../tasks/planned-calls.ts'
+import { isLastCallSettled, PERSISTENT_RETRY, specOf } from '../tasks/planned-calls.ts'
 import type { FlowPayload } from './flow-handlers.ts'
 import type { FlowHandler, FlowHistory } from './flow-history.ts'
 
@@ -52,7 +52,7 @@ export class FlowWorkload {
       return this.#schedule('paced', { tenant, ms: 50 + random.float() * 1000, fails: 0 })
     const last = history.tasks.findLast(task => task.handler === 'sequence' && task.tenant === tenant)
     // Wait only for the previous task's acknowledgement. That task may still be running.
-    if (last !== undefined && !isAnswered(last.story)) return
+    if (last !== undefined && !isLastCallSettled(last.story)) return
     const fails = random.float() < 0.2 ? 1 + Math.floor(random.float() * 2) : 0
     this.#schedule('sequence', { tenant, ms: 10 + random.float() * 300, fails })
   }
@@ -62,19 +62,19 @@ export class FlowWorkload {
     const { tenant } = payload
     const isInOrder = handler === 'sequence'
     const name = `flow-${history.tasks.length}`
-    const id = isInOrder ? idAt(placeOf(handler, tenant), n => `${name}.${n}`) : name
-    const story = newStory<MeshOp>(id)
-    history.tasks.push({ story, handler, tenant })
+    const id = isInOrder ? findIdInSlot(hashSlotOfSequence(handler, tenant), n => `${name}.${n}`) : name
+    const taskLog = newTaskLog<MeshOp>(id)
+    history.tasks.push({ story: taskLog, handler, tenant })
     const planned = {
       handler,
       policy: {
-        retry: LASTING_RETRY,
+        retry: PERSISTENT_RETRY,
         ...(isInOrder ? { inOrder: true as const } : {}),
         ...(isInOrder && tenant === STRICT_TENANT ? { guarantee: 'exactly-once' as const } : {}),
       },
       payload: JSON.stringify(payload),
     }
     const spec = { ...specOf(id, planned, clock.now()), tenant }
-    pickOf(this.#ports.random, this.#clients).schedule([{ story, spec }])
+    pickOf(this.#ports.random, this.#clients).schedule([{ story: taskLog, spec }])
   }
 }

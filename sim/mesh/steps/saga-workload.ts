@@ -5,19 +5,19 @@
 
 import { streamOf } from '../../../src/ports/random.ts'
 import { Arrivals } from '../../arrivals.ts'
-import { newStory } from '../../history.ts'
+import { newTaskLog } from '../../history.ts'
 import { pickOf } from '../../seeded-random.ts'
 import type { MeshClient } from '../tasks/mesh-client.ts'
-import type { MeshOp, MeshStory } from '../tasks/mesh-op.ts'
-import { LASTING_RETRY, specOf } from '../tasks/planned-calls.ts'
+import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
+import { PERSISTENT_RETRY, specOf } from '../tasks/planned-calls.ts'
 import { drawSaga } from './sagas.ts'
-import { type Batch, type Entry, progressOf, type SagaTask } from './step-history.ts'
+import { type Batch, lastProgressAt, type SagaTask, type WorkflowInvocation } from './step-history.ts'
 import { guaranteeAt, type WorkloadPorts } from './step-workload.ts'
 
 /** Interval at which a simulated user checks a saga. */
-const LOOK_MS = 1500
+const POLL_INTERVAL_MS = 1500
 /** After this long without progress, the user retries the parent instead of its children. */
-const PATIENCE_MS = 20_000
+const STALL_TIMEOUT_MS = 20_000
 
 export class SagaWorkload {
   readonly #ports: WorkloadPorts
@@ -34,10 +34,10 @@ export class SagaWorkload {
   /** Whether a batch is unfinished, or a trip has a booking that is not compensated yet. */
   get isPending(): boolean {
     const { history } = this.#ports
-    return history.sagas.some(({ story, saga }) => {
+    return history.sagas.some(({ story: taskLog, saga }) => {
       const entries = history
-        .familyOf(story.id)
-        .filter(({ taskId }) => saga.kind === 'trip' || taskId === story.id)
+        .familyOf(taskLog.id)
+        .filter(({ taskId }) => saga.kind === 'trip' || taskId === taskLog.id)
       const notes = entries.flatMap(entry => entry.notes)
       if (saga.kind === 'batch') return entries.length > 0 && !notes.some(({ kind }) => kind === 'returns')
       const ended = notes.filter(({ kind }) => kind === 'ends').map(({ key }) => key)
@@ -65,50 +65,55 @@ export class SagaWorkload {
   #begin(): void {
     const { clock, random, history } = this.#ports
     const saga = drawSaga(random)
-    const story = newStory<MeshOp>(`saga-${history.sagas.length}`)
-    const task: SagaTask = { story, saga, wasStuck: false }
+    const taskLog = newTaskLog<MeshOp>(`saga-${history.sagas.length}`)
+    const task: SagaTask = { story: taskLog, saga, wasStuck: false }
     history.sagas.push(task)
-    const hasOne = saga.kind === 'batch' && saga.retried !== 'itself'
+    const hasSingleAttempt = saga.kind === 'batch' && saga.retried !== 'itself'
     const policy = {
-      retry: hasOne ? { ...LASTING_RETRY, max: 1 } : LASTING_RETRY,
+      retry: hasSingleAttempt ? { ...PERSISTENT_RETRY, max: 1 } : PERSISTENT_RETRY,
       guarantee: guaranteeAt(this.#ports, history.sagas.length),
     }
-    const spec = specOf(story.id, { handler: saga.kind, policy, payload: JSON.stringify(saga) }, clock.now())
-    this.#client.schedule([{ story, spec }])
-    if (saga.kind === 'trip') this.#later(saga.cancelMs, () => this.#cancel(story))
-    else if (hasOne) this.#later(LOOK_MS, () => this.#retry(task, saga, new Map()))
+    const spec = specOf(
+      taskLog.id,
+      { handler: saga.kind, policy, payload: JSON.stringify(saga) },
+      clock.now(),
+    )
+    this.#client.schedule([{ story: taskLog, spec }])
+    if (saga.kind === 'trip') this.#later(saga.cancelMs, () => this.#cancel(taskLog))
+    else if (hasSingleAttempt) this.#later(POLL_INTERVAL_MS, () => this.#retry(task, saga, new Map()))
   }
 
   /** Repeats the cancellation until a node confirms it, because a partitioned node may not know the task. */
-  #cancel(story: MeshStory): void {
-    const last = story.ops.at(-1)
+  #cancel(taskLog: MeshTaskLog): void {
+    const last = taskLog.ops.at(-1)
     if (last?.answer?.cancelled === true || last?.unknown === true) return
-    if (last?.ackAt !== undefined) this.#client.change('cancel', story)
-    this.#later(LOOK_MS, () => this.#cancel(story))
+    if (last?.ackAt !== undefined) this.#client.change('cancel', taskLog)
+    this.#later(POLL_INTERVAL_MS, () => this.#cancel(taskLog))
   }
 
   /** Polls a batch and retries its failures. `stories` holds the call logs of the retried children. */
-  #retry(task: SagaTask, batch: Batch, stories: Map<string, MeshStory>): void {
+  #retry(task: SagaTask, batch: Batch, stories: Map<string, MeshTaskLog>): void {
     const { clock, history } = this.#ports
-    const { story } = task
-    const entries = history.familyOf(story.id)
-    if (entries.some(({ taskId, notes }) => taskId === story.id && notes.at(-1)?.kind === 'returns')) return
-    this.#later(LOOK_MS, () => this.#retry(task, batch, stories))
+    const { story: taskLog } = task
+    const entries = history.familyOf(taskLog.id)
+    if (entries.some(({ taskId, notes }) => taskId === taskLog.id && notes.at(-1)?.kind === 'returns')) return
+    this.#later(POLL_INTERVAL_MS, () => this.#retry(task, batch, stories))
     const latest = new Map(entries.map(entry => [entry.taskId, entry]))
-    const quietMs = clock.monotonic() - progressOf(entries)
-    const hasThrown = (entry: Entry | undefined): boolean => entry?.notes.at(-1)?.kind === 'throws'
-    const retry = (of: MeshStory): void => {
+    const quietMs = clock.monotonic() - lastProgressAt(entries)
+    const hasThrown = (entry: WorkflowInvocation | undefined): boolean =>
+      entry?.notes.at(-1)?.kind === 'throws'
+    const retry = (of: MeshTaskLog): void => {
       if (of.ops.every(({ ackAt }) => ackAt !== undefined)) this.#client.change('retry', of)
     }
-    const isStuck = entries.length > 0 && quietMs > PATIENCE_MS
+    const isStuck = entries.length > 0 && quietMs > STALL_TIMEOUT_MS
     if (isStuck) task.wasStuck = true
-    if (isStuck) return retry(story)
-    if (!hasThrown(latest.get(story.id)) || quietMs < LOOK_MS) return
-    if (batch.retried === 'parent') return retry(story)
+    if (isStuck) return retry(taskLog)
+    if (!hasThrown(latest.get(taskLog.id)) || quietMs < POLL_INTERVAL_MS) return
+    if (batch.retried === 'parent') return retry(taskLog)
     for (const [id, entry] of latest) {
-      if (id === story.id || !hasThrown(entry)) continue
-      stories.set(id, stories.get(id) ?? newStory<MeshOp>(id))
-      retry(stories.get(id) as MeshStory)
+      if (id === taskLog.id || !hasThrown(entry)) continue
+      stories.set(id, stories.get(id) ?? newTaskLog<MeshOp>(id))
+      retry(stories.get(id) as MeshTaskLog)
     }
   }
 

@@ -7,8 +7,8 @@
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Handlers } from '../../../src/api/types.ts'
 import type { Random } from '../../../src/ports/random.ts'
-import { childGuarantee, type HandlerPorts, stepOf } from './step-handlers.ts'
-import type { Batch, Entry, Saga, Trip } from './step-history.ts'
+import { childGuarantee, type HandlerPorts, runRecordedStep } from './step-handlers.ts'
+import type { Batch, Saga, Trip, WorkflowInvocation } from './step-history.ts'
 
 type Item = Batch['items'][number] & { readonly n: number }
 
@@ -30,21 +30,21 @@ export function drawSaga(random: Random): Saga {
 
 export function sagaHandlers(ports: HandlerPorts): Handlers {
   const { history, node } = ports
-  const enter = ({ id: runId, taskId, attempt, fence }: Run): Entry =>
-    history.enter({ runId, taskId, round: 1, attempt, node, isStrict: fence !== undefined })
+  const enter = ({ id: runId, taskId, attempt, fence }: Run): WorkflowInvocation =>
+    history.recordStart({ runId, taskId, round: 1, attempt, node, isStrict: fence !== undefined })
   return {
     trip: async (run: Run<Trip>) => {
       const entry = enter(run)
       if (run.payload.looks) run.signal.throwIfAborted()
       for (const [at, { ms, sleepMs }] of run.payload.bookings.entries()) {
         if (sleepMs > 0) await run.sleep(sleepMs)
-        await stepOf(run, entry, ports, `book ${at}`, ms, { undo: true })
+        await runRecordedStep(run, entry, ports, `book ${at}`, ms, { undo: true })
       }
       try {
         await run.waitFor('never').catch(() => undefined)
-        await stepOf(run, entry, ports, 'ship', 0)
+        await runRecordedStep(run, entry, ports, 'ship', 0)
       } finally {
-        await stepOf(run, entry, ports, 'unlock', 100, { always: true })
+        await runRecordedStep(run, entry, ports, 'unlock', 100, { always: true })
       }
     },
     batch: async (run: Run<Batch>) => {
@@ -72,7 +72,7 @@ export function sagaHandlers(ports: HandlerPorts): Handlers {
     item: async (run: Run<Item>) => {
       const entry = enter(run)
       const { n, ms, fails } = run.payload
-      const value = await stepOf(run, entry, ports, itemKey(n), ms)
+      const value = await runRecordedStep(run, entry, ports, itemKey(n), ms)
       history.note(entry, run.attempt <= fails ? 'throws' : 'returns', '')
       if (run.attempt <= fails) throw new Error(`attempt ${run.attempt} of item ${n}`)
       return value

@@ -17,7 +17,7 @@ export type Action =
   | { readonly do: 'hurry'; readonly name: string; readonly ms: number }
   /** Races a message against a sleep. Each race has its own message name, because a losing wait stays active. */
   | { readonly do: 'race'; readonly ms: number }
-  | { readonly do: 'all'; readonly parts: readonly Part[] }
+  | { readonly do: 'all'; readonly parts: readonly ChildSpec[] }
   /** Throws in all attempts up to number `upTo`. */
   | { readonly do: 'throw'; readonly upTo: number }
   /** Calls `run.restart()`, except in the last round. */
@@ -26,7 +26,7 @@ export type Action =
   | { readonly do: 'fail' }
 
 /** A child task. */
-export interface Part {
+export interface ChildSpec {
   readonly ms: number
   /** Duration of a durable sleep before the child's step. */
   readonly sleepMs: number
@@ -46,19 +46,19 @@ export interface PlannedMessage {
   readonly afterMs: number
 }
 
-export interface Draft {
+export interface WorkflowPlan {
   readonly script: Script
   readonly messages: readonly PlannedMessage[]
 }
 
 /** Name prefix of the messages for `race` actions. */
-export const RACE = 'race '
+export const RACE_PREFIX = 'race '
 /** Waits up to this long do not suspend the handler. Scripts include both shorter and longer waits. */
-const SHORT_MS = 1000
+const INLINE_WAIT_MS = 1000
 
-export function drawScript(random: Random): Draft {
+export function drawScript(random: Random): WorkflowPlan {
   const below = (bound: number): number => Math.floor(random.float() * bound)
-  const pause = (): number => (random.float() < 0.3 ? below(SHORT_MS) : SHORT_MS + below(6000))
+  const pause = (): number => (random.float() < 0.3 ? below(INLINE_WAIT_MS) : INLINE_WAIT_MS + below(6000))
   const rounds = random.float() < 0.25 ? 2 + below(2) : 1
   const isFailing = rounds === 1 && random.float() < 0.2
   const draws: ReadonlyArray<readonly [share: number, draw: () => Action]> = [
@@ -71,21 +71,21 @@ export function drawScript(random: Random): Draft {
     [0.93, () => ({ do: 'all', parts: Array.from({ length: 1 + below(4) }, () => drawPart()) })],
     [1, () => ({ do: 'throw', upTo: 1 + below(2) })],
   ]
-  const drawPart = (): Part => ({
+  const drawPart = (): ChildSpec => ({
     ms: below(400),
     sleepMs: random.float() < 0.3 ? pause() : 0,
     fails: random.float() < 0.1,
   })
   const actions = Array.from({ length: 2 + below(6) }, (): Action => {
-    const dice = random.float()
-    const [, draw] = draws.find(([share]) => dice < share) as (typeof draws)[number]
+    const roll = random.float()
+    const [, draw] = draws.find(([share]) => roll < share) as (typeof draws)[number]
     return draw()
   })
   if (rounds > 1) actions.push({ do: 'restart' })
   if (isFailing) actions.push({ do: 'fail' })
   const needed = actions.filter(action => action.do === 'wait').length * rounds
   const possible = actions.flatMap((action, at) =>
-    action.do === 'hurry' ? [action.name] : action.do === 'race' ? [`${RACE}${at}`] : [],
+    action.do === 'hurry' ? [action.name] : action.do === 'race' ? [`${RACE_PREFIX}${at}`] : [],
   )
   const names: string[] = [...Array(needed).fill('news'), ...possible.filter(() => random.float() < 0.6)]
   const messages = names

@@ -6,8 +6,8 @@
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Handlers } from '../../../src/api/types.ts'
 import type { Guarantee } from '../../../src/model/task/policy.ts'
-import { type Action, type Part, RACE, type Script } from './script.ts'
-import type { Entry, StepHistory } from './step-history.ts'
+import { type Action, type ChildSpec, RACE_PREFIX, type Script } from './script.ts'
+import type { StepHistory, WorkflowInvocation } from './step-history.ts'
 
 export const STEP_HANDLERS: readonly string[] = ['order', 'part', 'trip', 'batch', 'item']
 
@@ -19,20 +19,20 @@ export interface HandlerPorts {
 }
 
 /** The messages that a run has received in all its rounds. */
-export interface Got {
+export interface ReceivedMessages {
   readonly messages: ReadonlyArray<readonly [name: string, value: number]>
 }
 
-type OrderPayload = Script & { readonly got?: Got }
+type OrderPayload = Script & { readonly got?: ReceivedMessages }
 
-const LARGE_EACH = 40
+const LARGE_RESULT_EVERY = 40
 const LARGE_LENGTH = 270_000
 const RETRY = { kind: 'fixed', base: 300, max: 4 } as const
 
 export function stepHandlers(ports: HandlerPorts): Handlers {
   const { history, node } = ports
-  const enter = (run: Run, round: number): Entry =>
-    history.enter({
+  const enter = (run: Run, round: number): WorkflowInvocation =>
+    history.recordStart({
       runId: run.idempotencyKey,
       taskId: run.taskId,
       round,
@@ -41,12 +41,12 @@ export function stepHandlers(ports: HandlerPorts): Handlers {
       isStrict: run.fence !== undefined,
     })
   return {
-    order: (run: Run<OrderPayload>) => new Order(run, enter(run, run.payload.round), ports).carryOut(),
-    part: async (run: Run<Part>) => {
+    order: (run: Run<OrderPayload>) => new ScriptRunner(run, enter(run, run.payload.round), ports).execute(),
+    part: async (run: Run<ChildSpec>) => {
       const entry = enter(run, 1)
       const { ms, sleepMs, fails } = run.payload
       if (sleepMs > 0) await run.sleep(sleepMs)
-      const value = await stepOf(run, entry, ports, 'work', ms)
+      const value = await runRecordedStep(run, entry, ports, 'work', ms)
       history.note(entry, fails ? 'throws' : 'returns', '', String(value))
       if (fails) throw Object.assign(new Error(`part ${value}`), { retryable: false })
       return value
@@ -54,16 +54,16 @@ export function stepHandlers(ports: HandlerPorts): Handlers {
   }
 }
 
-export async function stepOf(
+export async function runRecordedStep(
   run: Run,
-  entry: Entry,
+  entry: WorkflowInvocation,
   { history, sleep }: HandlerPorts,
   key: string,
   ms: number,
   options: { readonly fails?: number; readonly undo?: boolean; readonly always?: boolean } = {},
 ): Promise<number> {
   const { fails = 0, undo = false, always = false } = options
-  const take = async (name: string, attempt: number): Promise<number> => {
+  const executeStep = async (name: string, attempt: number): Promise<number> => {
     history.note(entry, 'begins', name)
     await sleep(ms)
     if (attempt <= fails) throw new Error(`try ${attempt} of ${name}`)
@@ -72,32 +72,32 @@ export async function stepOf(
     return made
   }
   // Occasionally return a result so large that it is stored in chunks.
-  const filler = ms % LARGE_EACH === 1 ? 'x'.repeat(LARGE_LENGTH) : ''
-  const kept = await run.step(key, async ({ attempt }) => `${await take(key, attempt)}${filler}`, {
+  const filler = ms % LARGE_RESULT_EVERY === 1 ? 'x'.repeat(LARGE_LENGTH) : ''
+  const stored = await run.step(key, async ({ attempt }) => `${await executeStep(key, attempt)}${filler}`, {
     ...(fails > 0 ? { retry: RETRY } : {}),
     always,
-    ...(undo ? { undo: (_, { attempt }) => take(`undo ${key}`, attempt + fails) } : {}),
+    ...(undo ? { undo: (_, { attempt }) => executeStep(`undo ${key}`, attempt + fails) } : {}),
   })
-  const value = kept.endsWith(filler) ? Number.parseInt(kept, 10) : Number.NaN
+  const value = stored.endsWith(filler) ? Number.parseInt(stored, 10) : Number.NaN
   history.note(entry, 'given', key, String(value))
   return value
 }
 
 /** Executes the script for one invocation of the `order` handler. */
-class Order {
+class ScriptRunner {
   readonly #run: Run<OrderPayload>
-  readonly #entry: Entry
+  readonly #entry: WorkflowInvocation
   readonly #ports: HandlerPorts
   readonly #messages: Array<readonly [string, number]>
 
-  constructor(run: Run<OrderPayload>, entry: Entry, ports: HandlerPorts) {
+  constructor(run: Run<OrderPayload>, entry: WorkflowInvocation, ports: HandlerPorts) {
     this.#run = run
     this.#entry = entry
     this.#ports = ports
     this.#messages = [...(run.payload.got?.messages ?? [])]
   }
 
-  async carryOut(): Promise<Got> {
+  async execute(): Promise<ReceivedMessages> {
     const { history } = this.#ports
     for (const [at, action] of this.#run.payload.actions.entries()) await this.#act(String(at), action)
     history.note(this.#entry, 'returns', '')
@@ -118,13 +118,13 @@ class Order {
       case 'wait':
         return this.#received(key, action.name, await run.waitFor<number>(action.name))
       case 'hurry': {
-        const value = await run.waitFor<number>(action.name, { timeout: action.ms }).catch(inTime)
+        const value = await run.waitFor<number>(action.name, { timeout: action.ms }).catch(ignoreTimeout)
         this.#received(key, action.name, value)
         return void (await this.#step(`${key} then`, 50))
       }
       case 'race': {
         const late = run.sleep(action.ms).then(() => undefined)
-        const name = `${RACE}${key}`
+        const name = `${RACE_PREFIX}${key}`
         this.#received(key, name, await Promise.race([run.waitFor<number>(name), late]))
         return void (await this.#step(`${key} then`, 50))
       }
@@ -162,7 +162,7 @@ class Order {
     ms: number,
     options?: { readonly fails: number; readonly undo: boolean },
   ): Promise<number> {
-    return stepOf(this.#run, this.#entry, this.#ports, key, ms, options)
+    return runRecordedStep(this.#run, this.#entry, this.#ports, key, ms, options)
   }
 
   #received(key: string, name: string, value: number | undefined): void {
@@ -179,14 +179,14 @@ export function childGuarantee({ fence }: Pick<Run, 'fence'>): Guarantee {
 }
 
 /** Converts a wait's timeout to undefined, and rethrows other errors. */
-function inTime(error: unknown): undefined {
+function ignoreTimeout(error: unknown): undefined {
   if ((error as { code?: string }).code !== 'TIMEOUT') throw error
   return undefined
 }
 
 /** The value recorded for a child task that failed as poison. */
-export const SET_ASIDE = 'set aside'
+export const POISON_RESULT = 'set aside'
 
 function failureOf({ name, message }: Error): string {
-  return name === 'SetAside' ? SET_ASIDE : message
+  return name === 'SetAside' ? POISON_RESULT : message
 }

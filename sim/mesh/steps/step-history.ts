@@ -1,17 +1,17 @@
 /** Records what workflow handlers did and which messages were sent to them, for the step and saga checkers. */
 
-import type { MeshOp, MeshStory } from '../tasks/mesh-op.ts'
+import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { PlannedMessage, Script } from './script.ts'
 
 /**
  * `begins` and `ends` bracket the function of a step or compensation. `given` means that the handler received a result.
  * `restarts`, `returns` and `throws` are the ways in which an invocation ends.
  */
-export type NoteKind = 'begins' | 'ends' | 'given' | 'restarts' | 'returns' | 'throws'
+export type StepEventKind = 'begins' | 'ends' | 'given' | 'restarts' | 'returns' | 'throws'
 
-export interface Note {
+export interface StepEvent {
   readonly at: number
-  readonly kind: NoteKind
+  readonly kind: StepEventKind
   /** The key of the step or wait. */
   readonly key: string
   /** The result. Every execution of a step produces a unique value. */
@@ -19,7 +19,7 @@ export interface Note {
 }
 
 /** One invocation of a workflow handler. */
-export interface Entry {
+export interface WorkflowInvocation {
   readonly runId: string
   readonly taskId: string
   /** Increases with each `run.restart()`, which discards the earlier step results. */
@@ -29,7 +29,7 @@ export interface Entry {
   readonly isStrict: boolean
   readonly node: number
   readonly at: number
-  readonly notes: Note[]
+  readonly notes: StepEvent[]
 }
 
 export interface SentMessage {
@@ -39,15 +39,15 @@ export interface SentMessage {
 }
 
 /** A top-level workflow task that the workload created. */
-export interface SteppedTask {
-  readonly story: MeshStory
+export interface WorkflowTask {
+  readonly story: MeshTaskLog
   readonly script: Script
   readonly messages: readonly PlannedMessage[]
   readonly sent: SentMessage[]
 }
 
 export interface SagaTask {
-  readonly story: MeshStory
+  readonly story: MeshTaskLog
   readonly saga: Saga
   /** Whether the saga stalled although its failures had been retried. */
   wasStuck: boolean
@@ -56,18 +56,18 @@ export interface SagaTask {
 export class StepHistory {
   readonly #now: () => number
   /** All invocations in chronological order. */
-  readonly entries: Entry[] = []
-  readonly tasks: SteppedTask[] = []
+  readonly entries: WorkflowInvocation[] = []
+  readonly tasks: WorkflowTask[] = []
   readonly sagas: SagaTask[] = []
-  readonly #families = new Map<string, Entry[]>()
+  readonly #families = new Map<string, WorkflowInvocation[]>()
   #values = 0
 
   constructor(now: () => number) {
     this.#now = now
   }
 
-  enter(entry: Omit<Entry, 'at' | 'notes'>): Entry {
-    const entered: Entry = { ...entry, at: this.#now(), notes: [] }
+  recordStart(entry: Omit<WorkflowInvocation, 'at' | 'notes'>): WorkflowInvocation {
+    const entered: WorkflowInvocation = { ...entry, at: this.#now(), notes: [] }
     this.entries.push(entered)
     const [task = ''] = entry.taskId.split('@')
     this.#families.set(task, [...this.familyOf(task), entered])
@@ -75,11 +75,11 @@ export class StepHistory {
   }
 
   /** Returns the invocations of a top-level task and its children. */
-  familyOf(task: string): readonly Entry[] {
+  familyOf(task: string): readonly WorkflowInvocation[] {
     return this.#families.get(task) ?? []
   }
 
-  note(entry: Entry, kind: NoteKind, key: string, value = ''): void {
+  note(entry: WorkflowInvocation, kind: StepEventKind, key: string, value = ''): void {
     entry.notes.push({ at: this.#now(), kind, key, value })
   }
 
@@ -90,7 +90,7 @@ export class StepHistory {
 }
 
 /** The time of the last event in these invocations, or 0 if there are none. */
-export function progressOf(entries: readonly Entry[]): number {
+export function lastProgressAt(entries: readonly WorkflowInvocation[]): number {
   return entries.reduce((latest, { at, notes }) => Math.max(latest, notes.at(-1)?.at ?? at), 0)
 }
 

@@ -6,14 +6,14 @@
 import type { Guarantee } from '../../../src/model/task/policy.ts'
 import { type Random, streamOf } from '../../../src/ports/random.ts'
 import { Arrivals } from '../../arrivals.ts'
-import { newStory } from '../../history.ts'
+import { newTaskLog } from '../../history.ts'
 import { pickOf } from '../../seeded-random.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshClient } from '../tasks/mesh-client.ts'
 import type { MeshOp } from '../tasks/mesh-op.ts'
-import { LASTING_RETRY, specOf } from '../tasks/planned-calls.ts'
+import { PERSISTENT_RETRY, specOf } from '../tasks/planned-calls.ts'
 import { drawScript, type PlannedMessage } from './script.ts'
-import type { Note, StepHistory, SteppedTask } from './step-history.ts'
+import type { StepEvent, StepHistory, WorkflowTask } from './step-history.ts'
 
 export interface WorkloadPorts {
   readonly clock: VirtualClock
@@ -28,7 +28,7 @@ export function guaranteeAt({ hasStrict }: WorkloadPorts, serial: number): Guara
 }
 
 /** Interval at which the workload checks whether a call has a response. */
-const LOOK_MS = 100
+const POLL_INTERVAL_MS = 100
 const RESEND_MS = 3000
 
 export class StepWorkload {
@@ -64,22 +64,22 @@ export class StepWorkload {
     const { clock, random, history } = this.#ports
     const { script, messages } = drawScript(random)
     const id = `steps-${history.tasks.length}`
-    const story = newStory<MeshOp>(id)
-    const task: SteppedTask = { story, script, messages, sent: [] }
+    const taskLog = newTaskLog<MeshOp>(id)
+    const task: WorkflowTask = { story: taskLog, script, messages, sent: [] }
     history.tasks.push(task)
     const isEarly = messages.length > 0 && random.float() < 0.3
     const planned = {
       inMs: isEarly ? 3000 : 0,
       handler: 'order',
-      policy: { retry: LASTING_RETRY, guarantee: guaranteeAt(this.#ports, history.tasks.length) },
+      policy: { retry: PERSISTENT_RETRY, guarantee: guaranteeAt(this.#ports, history.tasks.length) },
       payload: JSON.stringify(script),
     }
     const spec = specOf(id, planned, clock.now())
-    pickOf(this.#ports.random, this.#clients).schedule([{ story, spec }])
-    this.#whenAnswered(task, () => this.#send(task, messages))
+    pickOf(this.#ports.random, this.#clients).schedule([{ story: taskLog, spec }])
+    this.#afterResponse(task, () => this.#send(task, messages))
   }
 
-  #send(task: SteppedTask, [next, ...rest]: readonly PlannedMessage[]): void {
+  #send(task: WorkflowTask, [next, ...rest]: readonly PlannedMessage[]): void {
     if (next === undefined) return
     const { clock, history } = this.#ports
     clock.setTimer(next.afterMs, () => {
@@ -91,7 +91,7 @@ export class StepWorkload {
         String(value),
       )
       task.sent.push({ name: next.name, value, op })
-      this.#whenAnswered(task, () => {
+      this.#afterResponse(task, () => {
         // A partitioned node may not know the task. The run still needs a message, so the user sends a new one.
         const isMissing = op.outcome !== 'done' && this.#isOpen(task)
         this.#send(task, isMissing ? [{ ...next, afterMs: RESEND_MS }, ...rest] : rest)
@@ -100,21 +100,21 @@ export class StepWorkload {
   }
 
   /** Whether the task was created, and no invocation has reached the end of its script. */
-  #isOpen({ story, script: { actions } }: SteppedTask): boolean {
-    const isEnd = ({ kind, key }: Note): boolean =>
+  #isOpen({ story: taskLog, script: { actions } }: WorkflowTask): boolean {
+    const isEnd = ({ kind, key }: StepEvent): boolean =>
       kind === 'returns' || (kind === 'throws' && actions[Number(key)]?.do === 'fail')
-    const entries = this.#ports.history.familyOf(story.id)
+    const entries = this.#ports.history.familyOf(taskLog.id)
     return (
-      story.ops[0]?.outcome === 'created' &&
-      !entries.some(({ taskId, notes }) => taskId === story.id && notes.some(isEnd))
+      taskLog.ops[0]?.outcome === 'created' &&
+      !entries.some(({ taskId, notes }) => taskId === taskLog.id && notes.some(isEnd))
     )
   }
 
-  #whenAnswered(task: SteppedTask, then: () => void): void {
-    this.#ports.clock.setTimer(LOOK_MS, () => {
+  #afterResponse(task: WorkflowTask, then: () => void): void {
+    this.#ports.clock.setTimer(POLL_INTERVAL_MS, () => {
       if (this.#isOver) return
       if (task.story.ops.at(-1)?.ackAt !== undefined) then()
-      else this.#whenAnswered(task, then)
+      else this.#afterResponse(task, then)
     })
   }
 }

@@ -3,7 +3,7 @@
  * connection for each. It also delivers responses that arrive after the caller's timeout.
  */
 
-import type { CallAnswers, CallRequest } from '../../../src/model/wire/calls.ts'
+import type { CallRequest, CallResponses } from '../../../src/model/wire/calls.ts'
 import type { WorkerChannel } from '../../../src/ports/worker-channel.ts'
 import { CallFailed, callBytes, readFrame } from '../../frames.ts'
 import type { SimulatedProcess } from '../../process.ts'
@@ -28,7 +28,7 @@ export interface Reply {
   readonly answer: Record<string, unknown> | undefined
 }
 
-interface Waiting {
+interface PendingCall {
   readonly answered: (reply: Reply) => void
   readonly lost: () => void
 }
@@ -37,7 +37,7 @@ export class EngineLink {
   readonly node: TaskNode
   readonly life: number
   readonly #channel: WorkerChannel
-  readonly #waiting = new Map<number, Waiting>()
+  readonly #waiting = new Map<number, PendingCall>()
   #nextCall = 1
   #isOpen = true
 
@@ -45,25 +45,25 @@ export class EngineLink {
     this.node = node
     this.life = node.life as number
     this.#channel = channel
-    const stray = (what: string) => (): void => fault(`a client of ${node.name} got ${what}`)
+    const unexpected = (what: string) => (): void => fault(`a client of ${node.name} got ${what}`)
     channel.start({
       frame: bytes =>
         readFrame(bytes, {
-          scheduled: (call, results) => this.#bring(call, { results, answer: undefined }, fault),
+          scheduled: (call, results) => this.#deliverReply(call, { results, answer: undefined }, fault),
           answered: (call, answer) => {
             const failed = answer instanceof CallFailed
-            this.#bring(
+            this.#deliverReply(
               call,
               { results: [failed ? answer : 'done'], answer: failed ? undefined : answer },
               fault,
             )
           },
-          run: stray('a run'),
-          abort: stray('an abort'),
+          run: unexpected('a run'),
+          abort: unexpected('an abort'),
           event: () => {},
           unknown: type => fault(`a client of ${node.name} got an unknown message ${type}`),
         }),
-      closed: () => this.#closed(),
+      closed: () => this.#onClosed(),
     })
   }
 
@@ -72,19 +72,19 @@ export class EngineLink {
     return this.#isOpen && this.node.life === this.life
   }
 
-  send(bytes: (call: number) => Uint8Array, waiting: Waiting): void {
+  send(bytes: (call: number) => Uint8Array, waiting: PendingCall): void {
     const call = this.#nextCall++
     this.#waiting.set(call, waiting)
     this.#channel.send(bytes(call))
   }
 
   /** Makes a call. Resolves with undefined if the call is rejected or the connection is lost. */
-  ask<M extends keyof CallAnswers>(
+  query<M extends keyof CallResponses>(
     request: CallRequest & { readonly method: M },
-  ): Promise<CallAnswers[M] | undefined> {
+  ): Promise<CallResponses[M] | undefined> {
     return new Promise(resolve =>
       this.send(call => callBytes(call, request), {
-        answered: ({ answer }) => resolve(answer as CallAnswers[M] | undefined),
+        answered: ({ answer }) => resolve(answer as CallResponses[M] | undefined),
         lost: () => resolve(undefined),
       }),
     )
@@ -101,14 +101,14 @@ export class EngineLink {
     this.#channel.close()
   }
 
-  #bring(call: number, reply: Reply, fault: (text: string) => void): void {
+  #deliverReply(call: number, reply: Reply, fault: (text: string) => void): void {
     const waiting = this.#waiting.get(call)
     if (waiting === undefined) return fault(`an answer to call ${call}, which nobody made`)
     this.#waiting.delete(call)
     waiting.answered(reply)
   }
 
-  #closed(): void {
+  #onClosed(): void {
     this.#isOpen = false
     const waiting = [...this.#waiting.values()]
     this.#waiting.clear()

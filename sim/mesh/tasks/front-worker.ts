@@ -21,13 +21,13 @@ export interface Application {
   readonly lost?: () => void
 }
 
-export class FrontWorker {
+export class ApplicationWorker {
   readonly #node: TaskNode
   readonly #random: SeededRandom
   readonly #application: Application
-  #lives = 0
+  #connectionCount = 0
   /** Closes the current connection. It is undefined while disconnected. */
-  #end: (() => void) | undefined
+  #closeSession: (() => void) | undefined
 
   constructor(node: TaskNode, random: SeededRandom, application: Application) {
     this.#node = node
@@ -36,15 +36,15 @@ export class FrontWorker {
   }
 
   connect(process: SimulatedProcess): void {
-    if (this.#end !== undefined) return
+    if (this.#closeSession !== undefined) return
     const channel = this.#node.attach(process, true)
     if (channel === undefined) return
     const { name, handlers, limits } = this.#application
-    const random = this.#random.fork(`life ${++this.#lives}`)
-    this.#end = clientOver(
+    const random = this.#random.fork(`life ${++this.#connectionCount}`)
+    this.#closeSession = createLibraryClient(
       { channel, process, random, now: () => this.#node.wallNow() },
       {
-        worker: `${name}-${this.#node.number}-${this.#lives}`,
+        worker: `${name}-${this.#node.number}-${this.#connectionCount}`,
         limits,
         handlers: handlers(ms => new Promise(resolve => void process.clock.setTimer(ms, resolve))),
       },
@@ -53,9 +53,9 @@ export class FrontWorker {
 
   /** Notifies the application and its client that the connection was lost. */
   disconnected(): void {
-    if (this.#end !== undefined) this.#application.lost?.()
-    this.#end?.()
-    this.#end = undefined
+    if (this.#closeSession !== undefined) this.#application.lost?.()
+    this.#closeSession?.()
+    this.#closeSession = undefined
   }
 }
 
@@ -68,7 +68,7 @@ interface ClientPorts {
 }
 
 /** The shipped client in a simulated process. `end` reports the loss of the session to the client. */
-export function clientOver(
+export function createLibraryClient(
   { channel, process: { clock }, random, now }: ClientPorts,
   options: Pick<BaseClientOptions, 'worker' | 'handlers' | 'limits'>,
 ): { readonly client: BaseClient; readonly end: () => void } {
@@ -88,7 +88,7 @@ export function clientOver(
       died,
     },
     { ...options, profile: 'balanced', concurrency: 100 },
-    { what: 'client', events: {}, isAlone: true },
+    { what: 'client', events: {}, isStandalone: true },
   )
   return { client, end: () => reject(new CarillonError('CLOSED', 'the session was lost')) }
 }

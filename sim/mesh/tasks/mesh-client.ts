@@ -13,7 +13,7 @@ import type { Trace } from '../../trace.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshHistory } from '../history.ts'
 import { EngineLink, type Reply, type TaskNode } from './engine-link.ts'
-import type { MeshOp, MeshStory } from './mesh-op.ts'
+import type { MeshOp, MeshTaskLog } from './mesh-op.ts'
 
 interface ClientPorts {
   readonly clock: VirtualClock
@@ -24,7 +24,7 @@ interface ClientPorts {
 }
 
 /** Error codes after which the client retries, because the call had no effect or an unknown effect. */
-const ASKED_AGAIN = new Set([
+const RETRYABLE_CODES = new Set([
   'NOT_OWNER',
   'NOT_DURABLE',
   'CLOSED',
@@ -34,12 +34,19 @@ const ASKED_AGAIN = new Set([
   'TOO_MANY',
 ])
 /** Outcomes after which the call may or may not have been executed. */
-export const UNSURE = new Set(['NOT_DURABLE', 'CLOSED', 'ENGINE_STOPPED', 'STORE_FAILED', 'silence', 'lost'])
+export const INDETERMINATE_CODES = new Set([
+  'NOT_DURABLE',
+  'CLOSED',
+  'ENGINE_STOPPED',
+  'STORE_FAILED',
+  'silence',
+  'lost',
+])
 /** Fraction of calls that are sent directly to the owner, if it is known. */
 const OWNER_SHARE = 0.8
 /** Bounds for the call timeout. It may expire before or after the engine responds with NOT_DURABLE. */
-const PATIENCE_MS = [1500, 7000] as const
-const SLOWER_MAX = 8
+const TIMEOUT_RANGE_MS = [1500, 7000] as const
+const BACKOFF_FACTOR_MAX = 8
 
 interface Item {
   readonly op: MeshOp
@@ -70,7 +77,7 @@ export class MeshClient {
   readonly #isRouted: boolean
   #nextNumber = 0
   /** Cached result of `#watermark()`. */
-  #marked: number | undefined
+  #cachedWatermark: number | undefined
   /** Set when the simulation ends, to stop all retries. */
   isOver = false
 
@@ -92,47 +99,47 @@ export class MeshClient {
   }
 
   /** Schedules the tasks in one batch call. Each task gets its own result. */
-  schedule(tasks: ReadonlyArray<{ readonly story: MeshStory; readonly spec: Spec }>): void {
-    const items = tasks.map(({ story, spec }) => {
-      const op = this.#op('schedule', story, spec, spec.madeAtWall)
-      return { op, definition: definitionBytes(story.id, spec, this.#callerBytes, op.n), isDone: false }
+  schedule(tasks: ReadonlyArray<{ readonly story: MeshTaskLog; readonly spec: Spec }>): void {
+    const items = tasks.map(({ story: taskLog, spec }) => {
+      const op = this.#createOp('schedule', taskLog, spec, spec.madeAtWall)
+      return { op, definition: definitionBytes(taskLog.id, spec, this.#callerBytes, op.n), isDone: false }
     })
     this.#begin({ items, call: undefined, isRepeat: false, sending: 0 })
   }
 
-  change(method: Exclude<Op['method'], 'schedule' | 'send'>, story: MeshStory): void {
-    this.#call(story, method, request => ({ method, ...request }))
+  change(method: Exclude<Op['method'], 'schedule' | 'send'>, taskLog: MeshTaskLog): void {
+    this.#call(taskLog, method, request => ({ method, ...request }))
   }
 
   /** Sends a message to the task's run. `value` is JSON. */
-  send(story: MeshStory, name: string, value: string): MeshOp {
-    return this.#call(story, 'send', request => ({ method: 'send', ...request, name, value }))
+  send(taskLog: MeshTaskLog, name: string, value: string): MeshOp {
+    return this.#call(taskLog, 'send', request => ({ method: 'send', ...request, name, value }))
   }
 
-  hangUp(): void {
+  closeAbandonedLinks(): void {
     for (const link of this.#formerLinks.splice(0)) link.close()
   }
 
   #call(
-    story: MeshStory,
+    taskLog: MeshTaskLog,
     method: Op['method'],
     callOf: (request: { id: string; caller: string; n: number; madeAt: number }) => CallRequest,
   ): MeshOp {
-    const op = this.#op(method, story, undefined, this.#ports.clock.now())
-    const call = callOf({ id: story.id, caller: this.caller, n: op.n, madeAt: op.madeAtWall })
+    const op = this.#createOp(method, taskLog, undefined, this.#ports.clock.now())
+    const call = callOf({ id: taskLog.id, caller: this.caller, n: op.n, madeAt: op.madeAtWall })
     const items = [{ op, definition: undefined, isDone: false }]
     this.#begin({ items, call, isRepeat: false, sending: 0 })
     return op
   }
 
-  #op(method: Op['method'], story: MeshStory, spec: Spec | undefined, madeAtWall: number): MeshOp {
+  #createOp(method: Op['method'], taskLog: MeshTaskLog, spec: Spec | undefined, madeAtWall: number): MeshOp {
     const op: MeshOp = {
       method,
       isRouted: this.#isRouted,
-      story,
+      story: taskLog,
       caller: this.caller,
       n: this.#nextNumber++,
-      target: story.id,
+      target: taskLog.id,
       spec,
       sentAt: this.#ports.clock.monotonic(),
       madeAtWall,
@@ -140,7 +147,7 @@ export class MeshClient {
       sends: [],
       answers: [],
     }
-    story.ops.push(op)
+    taskLog.ops.push(op)
     this.#ports.history.count(`calls ${method}`)
     return op
   }
@@ -156,7 +163,7 @@ export class MeshClient {
     // A late response may have completed the request just before this retry.
     if (items[0] === undefined) return
     const link = this.#linkFor(items[0].op.target)
-    if (link === undefined) return this.#later(request, 300)
+    if (link === undefined) return this.#retryLater(request, 300)
     const sending = ++request.sending
     const { clock } = this.#ports
     const random = this.#randomOf(request)
@@ -165,22 +172,22 @@ export class MeshClient {
       op.sends.push({ at: clock.monotonic(), node: link.node.number })
     }
     let isLate = false
-    const patience = clock.setTimer(
-      PATIENCE_MS[0] + random.float() * (PATIENCE_MS[1] - PATIENCE_MS[0]),
+    const timeout = clock.setTimer(
+      TIMEOUT_RANGE_MS[0] + random.float() * (TIMEOUT_RANGE_MS[1] - TIMEOUT_RANGE_MS[0]),
       () => {
         isLate = true
         link.abandon()
-        this.#unanswered(request, items, link, 'silence', sending)
+        this.#onNoResponse(request, items, link, 'silence', sending)
       },
     )
     link.send(call => this.#bytes(request, items, call), {
       answered: reply => {
-        patience.cancel()
-        this.#answered(request, items, link, reply, isLate ? -1 : sending)
+        timeout.cancel()
+        this.#onResponse(request, items, link, reply, isLate ? -1 : sending)
       },
       lost: () => {
-        patience.cancel()
-        if (!isLate) this.#unanswered(request, items, link, 'lost', sending)
+        timeout.cancel()
+        if (!isLate) this.#onNoResponse(request, items, link, 'lost', sending)
       },
     })
   }
@@ -190,17 +197,17 @@ export class MeshClient {
     return scheduleBytes(
       items.map(item => item.definition as Uint8Array),
       call,
-      this.#mark(),
+      this.#watermark(),
     )
   }
 
   /** Returns the lowest request number that has no final response. */
-  #mark(): number {
-    if (this.#marked !== undefined) return this.#marked
+  #watermark(): number {
+    if (this.#cachedWatermark !== undefined) return this.#cachedWatermark
     let mark = this.#nextNumber
     for (const { items } of this.#open)
       for (const { op, isDone } of items) if (!isDone) mark = Math.min(mark, op.n)
-    this.#marked = mark
+    this.#cachedWatermark = mark
     return mark
   }
 
@@ -223,43 +230,58 @@ export class MeshClient {
     return link
   }
 
-  #answered(request: Request, items: readonly Item[], link: EngineLink, reply: Reply, sending: number): void {
+  #onResponse(
+    request: Request,
+    items: readonly Item[],
+    link: EngineLink,
+    reply: Reply,
+    sending: number,
+  ): void {
     const { history } = this.#ports
     const random = this.#randomOf(request)
     if (reply.results.length !== items.length) {
       return history.fault(`${reply.results.length} answers to ${items.length} items`)
     }
-    let again: string | undefined
+    let retryCode: string | undefined
     for (const [i, item] of items.entries()) {
       const result = reply.results[i] as string | CallFailed
       const code = result instanceof CallFailed ? result.code : result
-      this.#note(item.op, link, code)
+      this.#recordResponse(item.op, link, code)
       if (item.isDone) continue
-      if (ASKED_AGAIN.has(code)) again = code
-      else this.#settled(request, item, code, reply.answer)
+      if (RETRYABLE_CODES.has(code)) retryCode = code
+      else this.#completeItem(request, item, code, reply.answer)
     }
-    if (request.items.every(item => item.isDone)) return this.#finished(request)
+    if (request.items.every(item => item.isDone)) return this.#completeRequest(request)
     // A late response needs no retry, because the timeout has already caused one.
-    if (sending !== request.sending || again === undefined) return
-    this.#later(request, again === 'NOT_OWNER' ? 30 + 300 * random.float() : 200 + 800 * random.float())
+    if (sending !== request.sending || retryCode === undefined) return
+    this.#retryLater(
+      request,
+      retryCode === 'NOT_OWNER' ? 30 + 300 * random.float() : 200 + 800 * random.float(),
+    )
   }
 
-  #unanswered(
+  #onNoResponse(
     request: Request,
     items: readonly Item[],
     link: EngineLink,
     code: string,
     sending: number,
   ): void {
-    for (const { op, isDone } of items) if (!isDone) this.#note(op, link, code)
-    if (sending === request.sending && !request.items.every(item => item.isDone)) this.#later(request, 50)
+    for (const { op, isDone } of items) if (!isDone) this.#recordResponse(op, link, code)
+    if (sending === request.sending && !request.items.every(item => item.isDone))
+      this.#retryLater(request, 50)
   }
 
-  #settled(request: Request, item: Item, code: string, answer: Record<string, unknown> | undefined): void {
+  #completeItem(
+    request: Request,
+    item: Item,
+    code: string,
+    answer: Record<string, unknown> | undefined,
+  ): void {
     const { clock, history, trace } = this.#ports
     const { op } = item
     item.isDone = true
-    this.#marked = undefined
+    this.#cachedWatermark = undefined
     if (request.isRepeat) {
       if (code !== op.outcome) history.count('repeated, and answered otherwise')
       return
@@ -267,12 +289,12 @@ export class MeshClient {
     op.ackAt = clock.monotonic()
     op.outcome = code
     op.answer = answer
-    op.unknown = code === 'TOO_OLD' && op.answers.some(each => UNSURE.has(each.code))
+    op.unknown = code === 'TOO_OLD' && op.answers.some(each => INDETERMINATE_CODES.has(each.code))
     history.count('acknowledged calls')
     trace.note(`ack ${op.method} ${op.target} n=${op.n}: ${code}`)
   }
 
-  #finished(request: Request): void {
+  #completeRequest(request: Request): void {
     const { clock, history } = this.#ports
     const random = this.#randomOf(request)
     if (!this.#open.delete(request)) return
@@ -281,13 +303,13 @@ export class MeshClient {
     const items = request.items.map(({ op, definition }) => ({ op, definition, isDone: false }))
     const repeat: Request = { items, call: request.call, isRepeat: true, sending: 0 }
     this.#open.add(repeat)
-    this.#marked = undefined
+    this.#cachedWatermark = undefined
     clock.setTimer(20_000 * random.float() ** 2, () => this.#send(repeat))
   }
 
   /** Schedules a retry, with a delay that grows with the number of transmissions. */
-  #later(request: Request, ms: number): void {
-    const waitMs = ms * Math.min(SLOWER_MAX, 1 + request.sending / 4)
+  #retryLater(request: Request, ms: number): void {
+    const waitMs = ms * Math.min(BACKOFF_FACTOR_MAX, 1 + request.sending / 4)
     this.#ports.clock.setTimer(waitMs * (0.5 + this.#randomOf(request).float()), () => this.#send(request))
   }
 
@@ -296,9 +318,9 @@ export class MeshClient {
     return streamOf(this.#ports.random, items[0]?.op.target ?? '')
   }
 
-  #note(op: MeshOp, { node }: EngineLink, code: string): void {
+  #recordResponse(op: MeshOp, { node }: EngineLink, code: string): void {
     const { clock, history } = this.#ports
     op.answers.push({ at: clock.monotonic(), node: node.number, code })
-    if (ASKED_AGAIN.has(code) || UNSURE.has(code)) history.count(`answered ${code}`)
+    if (RETRYABLE_CODES.has(code) || INDETERMINATE_CODES.has(code)) history.count(`answered ${code}`)
   }
 }

@@ -1,9 +1,9 @@
 /** The record of one client operation on a mesh. The histories of all workloads share it. */
 
-import type { Op, Story } from '../../history.ts'
+import type { Op, TaskLog } from '../../history.ts'
 
 /** The response to one transmission of a call. */
-interface Answer {
+interface CallResponse {
   readonly at: number
   /** The node to which the call was sent. */
   readonly node: number
@@ -19,8 +19,8 @@ export interface MeshOp extends Op {
   /** Every transmission, including the first. */
   readonly sends: { readonly at: number; readonly node: number }[]
   /** All responses, including those to retries and duplicates. */
-  readonly answers: Answer[]
+  readonly answers: CallResponse[]
 }
 
 /** A task's log in a mesh. In its attempts, `client` is the node number and `boot` is that node's incarnation. */
-export type MeshStory = Story<MeshOp>
+export type MeshTaskLog = TaskLog<MeshOp>

@@ -16,12 +16,12 @@ import type { MeshHistory } from '../history.ts'
 import { SagaWorkload } from '../steps/saga-workload.ts'
 import { sagaHandlers } from '../steps/sagas.ts'
 import { stepHandlers } from '../steps/step-handlers.ts'
-import { progressOf, StepHistory } from '../steps/step-history.ts'
+import { lastProgressAt, StepHistory } from '../steps/step-history.ts'
 import { StepWorkload } from '../steps/step-workload.ts'
 import { TimingHistory, timingApplication } from '../timing/timing-history.ts'
 import { TimingWorkload } from '../timing/timing-workload.ts'
 import type { TaskNode } from './engine-link.ts'
-import { FrontWorker } from './front-worker.ts'
+import { ApplicationWorker } from './front-worker.ts'
 import { MeshClient } from './mesh-client.ts'
 import { MeshWorker } from './mesh-worker.ts'
 import { callsOf, type PlannedCall, PlannedCalls } from './planned-calls.ts'
@@ -43,7 +43,7 @@ const FLOW_CLIENTS = 2
 /** Minimum mean gap between flow-control tasks, whose limits allow only two or three runs per second. */
 const FLOW_GAP_MS_MIN = 800
 /** Workflows are created this many times less often than ordinary calls, because each makes several calls. */
-const STEP_GAPS = 12
+const WORKFLOW_GAP_FACTOR = 12
 /** Minimum mean gap between audited tasks when another workload also runs. */
 const AUDIT_GAP_MS_MIN = 1000
 
@@ -75,12 +75,12 @@ export class MeshTasks {
       tasks.steps = steps
       const stepClients = Array.from({ length: STEP_CLIENTS }, (_, i) => clientOf(plan.clients + i))
       const ports = { clock, random: random.fork('steps'), history: steps, hasStrict }
-      this.#steps = new StepWorkload(ports, stepClients, STEP_GAPS * plan.gapMs)
+      this.#steps = new StepWorkload(ports, stepClients, WORKFLOW_GAP_FACTOR * plan.gapMs)
       if (plan.hasSagas === true)
         this.#sagas = new SagaWorkload(
           { ...ports, random: random.fork('sagas') },
           stepClients,
-          STEP_GAPS * plan.gapMs,
+          WORKFLOW_GAP_FACTOR * plan.gapMs,
         )
       clients.push(...stepClients)
     }
@@ -128,7 +128,7 @@ export class MeshTasks {
         timing && timingApplication(number, timing, this.#now),
       ]
         .filter(each => each !== undefined)
-        .map(each => new FrontWorker(node, random.fork(`${each.name} ${number}`), each))
+        .map(each => new ApplicationWorker(node, random.fork(`${each.name} ${number}`), each))
       return new MeshWorker(node, { clock, random: own, trace, history, tasks }, isEmbedded, applications)
     })
     const ports = { clock, random: random.fork('workload'), tasks }
@@ -160,7 +160,7 @@ export class MeshTasks {
   get progressAt(): number {
     const { steps, audit } = this.#tasks
     const audited = [...(audit?.tasks.values() ?? [])].map(({ progressAt }) => progressAt)
-    return Math.max(progressOf(steps?.entries ?? []), ...audited)
+    return Math.max(lastProgressAt(steps?.entries ?? []), ...audited)
   }
 
   start(): void {
@@ -174,7 +174,7 @@ export class MeshTasks {
   }
 
   /** Stops making new calls. Pending calls are still retried. */
-  calm(): void {
+  stopNewCalls(): void {
     this.#workload.stop()
     this.#steps?.stop()
     this.#sagas?.stop()
@@ -185,7 +185,7 @@ export class MeshTasks {
 
   /** Cancels all future tasks, and closes abandoned connections. */
   cancelAll(): void {
-    for (const client of this.#clients) client.hangUp()
+    for (const client of this.#clients) client.closeAbandonedLinks()
     this.#workload.cancelAll?.()
   }
 

@@ -10,7 +10,7 @@ import type { VirtualClock } from '../../virtual-clock.ts'
 import { SimulatedWorker } from '../../worker.ts'
 import type { MeshHistory } from '../history.ts'
 import type { TaskNode } from './engine-link.ts'
-import type { FrontWorker } from './front-worker.ts'
+import type { ApplicationWorker } from './front-worker.ts'
 import type { TaskHistory } from './task-history.ts'
 
 interface MeshWorkerPorts {
@@ -34,17 +34,17 @@ export class MeshWorker {
   readonly #ports: MeshWorkerPorts
   readonly #worker: SimulatedWorker
   /** Workers with real handlers that share this worker's process. */
-  readonly #applications: readonly FrontWorker[]
+  readonly #applications: readonly ApplicationWorker[]
   #process: SimulatedProcess
   /** Whether a fault currently prevents the worker from reconnecting. */
-  #isHeld = false
+  #isReconnectBlocked = false
   #lagMs = 0
 
   constructor(
     node: TaskNode,
     ports: MeshWorkerPorts,
     isEmbedded: boolean,
-    applications: readonly FrontWorker[] = [],
+    applications: readonly ApplicationWorker[] = [],
   ) {
     this.isEmbedded = isEmbedded
     this.#applications = applications
@@ -64,7 +64,7 @@ export class MeshWorker {
           get boot() {
             return { number: node.life ?? 0 }
           },
-          story: id => tasks.story(id),
+          taskLog: id => tasks.taskLog(id),
           count: what => history.count(what),
           fault: text => history.fault(text),
         },
@@ -76,17 +76,17 @@ export class MeshWorker {
 
   /** Connects to the node's engine, if it is ready and no fault prevents it. */
   connect(): void {
-    if (this.#isHeld || this.#worker.channel !== undefined) return
+    if (this.#isReconnectBlocked || this.#worker.channel !== undefined) return
     const channel = this.#node.attach(this.#process, true)
     if (channel === undefined) return
-    const stray = (): void =>
+    const onUnexpectedResponse = (): void =>
       this.#ports.history.fault(`the worker of ${this.#node.name} got an answer to nothing`)
     this.#worker.connect(channel, {
-      scheduled: stray,
-      answered: stray,
+      scheduled: onUnexpectedResponse,
+      answered: onUnexpectedResponse,
       event: () => {},
       closed: () => {
-        this.#disconnected()
+        this.#onDisconnected()
         // The node may have restarted before the worker noticed the disconnect.
         this.connect()
       },
@@ -101,7 +101,7 @@ export class MeshWorker {
   nodeEnded(powerCut: boolean): void {
     if (!this.isEmbedded && !powerCut) return
     this.#die()
-    this.#disconnected()
+    this.#onDisconnected()
   }
 
   pause(paused: boolean): void {
@@ -117,13 +117,13 @@ export class MeshWorker {
   /** Disconnects the worker, and kills it if `dies` is true. Returns a function that reconnects it. */
   lose(dies: boolean): () => void {
     this.#ports.tasks.workerLosses.push({ at: this.#ports.clock.monotonic(), node: this.#node.number })
-    this.#isHeld = true
+    this.#isReconnectBlocked = true
     const { channel } = this.#worker
     if (dies) this.#die()
-    this.#disconnected()
+    this.#onDisconnected()
     channel?.close()
     return () => {
-      this.#isHeld = false
+      this.#isReconnectBlocked = false
       this.connect()
     }
   }
@@ -135,7 +135,7 @@ export class MeshWorker {
     this.#worker.die()
   }
 
-  #disconnected(): void {
+  #onDisconnected(): void {
     this.#worker.disconnected()
     for (const each of this.#applications) each.disconnected()
   }

@@ -9,10 +9,10 @@
 import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy.ts'
 import type { RetryPolicy } from '../../../src/model/task/retry.ts'
 import type { CronSchedule, Schedule } from '../../../src/model/task/schedule/schedule.ts'
-import { type Conduct, type Method, QUICK, type Spec } from '../../history.ts'
+import { DEFAULT_BEHAVIOR, type HandlerBehavior, type Method, type Spec } from '../../history.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshClient } from './mesh-client.ts'
-import type { MeshOp, MeshStory } from './mesh-op.ts'
+import type { MeshOp, MeshTaskLog } from './mesh-op.ts'
 import type { TaskHistory } from './task-history.ts'
 
 export interface PlannedCall {
@@ -42,7 +42,7 @@ export interface PlannedSpec {
   readonly anchorInMs?: number | undefined
   readonly max?: number | undefined
   readonly handler?: string | undefined
-  readonly conduct?: Partial<Conduct> | undefined
+  readonly conduct?: Partial<HandlerBehavior> | undefined
   readonly policy?: Partial<Policy> | undefined
   readonly payload?: string | undefined
   readonly isGenerated?: boolean | undefined
@@ -51,7 +51,7 @@ export interface PlannedSpec {
 }
 
 /** A retry policy that never runs out in a simulation. A run can still fail as poison. */
-export const LASTING_RETRY: RetryPolicy = {
+export const PERSISTENT_RETRY: RetryPolicy = {
   kind: 'fixed',
   baseMs: 500,
   maxDelayMs: 500,
@@ -94,29 +94,31 @@ export class PlannedCalls {
     const now = this.#ports.clock.now()
     const stories = tasks.map(({ id, spec }) => {
       const isLoose = spec?.keyTtlMs !== undefined
-      return { story: this.#ports.tasks.story(id, isLoose), spec: specOf(id, spec ?? {}, now), isLoose }
+      return { story: this.#ports.tasks.taskLog(id, isLoose), spec: specOf(id, spec ?? {}, now), isLoose }
     })
     if (method !== 'schedule') {
-      const story = stories[0]?.story
-      if (story !== undefined && isAnswered(story)) client.change(method, story)
+      const taskLog = stories[0]?.story
+      if (taskLog !== undefined && isLastCallSettled(taskLog)) client.change(method, taskLog)
       return
     }
     const ready = stories.filter(
-      ({ story, isLoose }) => isLoose || story.ops.length === 0 || isAnswered(story),
+      ({ story: taskLog, isLoose }) => isLoose || taskLog.ops.length === 0 || isLastCallSettled(taskLog),
     )
     if (ready.length > 0) client.schedule(ready)
   }
 }
 
 /** Whether the task's latest call has a response and a known effect. */
-export function isAnswered(story: MeshStory): boolean {
-  const last = story.ops.at(-1)
+export function isLastCallSettled(taskLog: MeshTaskLog): boolean {
+  const last = taskLog.ops.at(-1)
   return last !== undefined && last.ackAt !== undefined && !last.unknown
 }
 
 /** Converts a history to replayable calls. `callers` lists the clients' caller IDs by client number. */
 export function callsOf({ stories, beganAt }: TaskHistory, callers: readonly string[]): PlannedCall[] {
-  const ops = [...stories.values()].flatMap(({ ops, loose }) => ops.map(op => ({ op, loose })))
+  const ops = [...stories.values()].flatMap(({ ops, hasConcurrentCalls: loose }) =>
+    ops.map(op => ({ op, loose })),
+  )
   ops.sort((a, b) => a.op.sentAt - b.op.sentAt || a.op.n - b.op.n)
   const calls: { atMs: number; client: number; method: Method; tasks: PlannedTask[] }[] = []
   for (const { op, loose } of ops) {
@@ -124,7 +126,7 @@ export function callsOf({ stories, beganAt }: TaskHistory, callers: readonly str
     const { method, target: id } = op
     // Skip workflow messages, because the step workload generates them again.
     if (method === 'send') continue
-    const task = op.spec === undefined ? { id } : { id, spec: plannedOf(op, op.spec, loose) }
+    const task = op.spec === undefined ? { id } : { id, spec: toPlannedSpec(op, op.spec, loose) }
     const last = calls.at(-1)
     // Tasks that one client scheduled at the same time belong to one batch call.
     const isSame = last?.atMs === atMs && last.client === client && last.method === method
@@ -141,7 +143,7 @@ export function specOf(id: string, planned: PlannedSpec, now: number): Spec {
     schedule: scheduleOf(planned, now),
     policy: { ...DEFAULT_POLICY, ...planned.policy },
     payload: planned.payload ?? JSON.stringify({ task: id }),
-    conduct: { ...QUICK, ...planned.conduct },
+    conduct: { ...DEFAULT_BEHAVIOR, ...planned.conduct },
     keyTtlMs: keyTtlMs ?? 0,
     ifAbsent: keyTtlMs !== undefined,
     isGenerated,
@@ -165,22 +167,22 @@ function whenOf(schedule: Schedule, since: number): Partial<PlannedSpec> {
   return { cron: { pattern, tz, dst }, max }
 }
 
-function plannedOf(op: MeshOp, spec: Spec, loose: boolean): PlannedSpec {
+function toPlannedSpec(op: MeshOp, spec: Spec, loose: boolean): PlannedSpec {
   const { schedule, policy, conduct, payload } = spec
   return {
     ...whenOf(schedule, op.madeAtWall),
     handler: spec.name,
-    conduct: differing(conduct, QUICK),
-    policy: differing(policy, DEFAULT_POLICY),
+    conduct: nonDefaultFields(conduct, DEFAULT_BEHAVIOR),
+    policy: nonDefaultFields(policy, DEFAULT_POLICY),
     payload,
     ...(spec.isGenerated ? { isGenerated: true } : {}),
     ...(loose ? { keyTtlMs: spec.keyTtlMs } : {}),
   }
 }
 
-function differing<T extends object>(value: T, usual: T): Partial<T> {
+function nonDefaultFields<T extends object>(value: T, defaults: T): Partial<T> {
   const entries = Object.entries(value).filter(
-    ([key, each]) => JSON.stringify(each) !== JSON.stringify((usual as Record<string, unknown>)[key]),
+    ([key, each]) => JSON.stringify(each) !== JSON.stringify((defaults as Record<string, unknown>)[key]),
   )
   return Object.fromEntries(entries) as Partial<T>
 }

@@ -7,15 +7,15 @@
 
 import type { RangeInspection } from '../../../src/engine/mesh/ranges/ranges.ts'
 import type { Explanation, RunView } from '../../../src/model/task/views.ts'
-import { storyIn } from '../../history.ts'
+import { getOrCreateTaskLog } from '../../history.ts'
 import type { AuditHistory } from '../audit/audit-history.ts'
-import type { Collections } from '../collections.ts'
+import type { CollectionSizes } from '../collections.ts'
 import type { FlowHistory } from '../flow/flow-history.ts'
-import type { Gauge } from '../gauges.ts'
-import type { OldRule } from '../old-rules.ts'
+import type { NodeSample } from '../gauges.ts'
+import type { OutdatedZoneRule } from '../old-rules.ts'
 import type { StepHistory } from '../steps/step-history.ts'
 import type { TimingHistory } from '../timing/timing-history.ts'
-import type { MeshStory } from './mesh-op.ts'
+import type { MeshTaskLog } from './mesh-op.ts'
 
 /** One node's report about one range. */
 export interface Inspection extends RangeInspection {
@@ -38,22 +38,22 @@ interface Skew {
 }
 
 /** A node's collection sizes, sampled in the idle period at the end of an hour. */
-export interface Hour {
+export interface HourlySample {
   readonly at: number
   readonly node: number
   readonly boot: number
-  readonly collections: Collections
+  readonly collections: CollectionSizes
 }
 
 export class TaskHistory {
-  readonly stories = new Map<string, MeshStory>()
+  readonly stories = new Map<string, MeshTaskLog>()
   /** Worker connections that were lost while the engine was running. */
   readonly workerLosses: { readonly at: number; readonly node: number }[] = []
   readonly skews: Skew[] = []
   /** Outcomes reported by events. They are recorded only in simulations with strict tasks. */
   readonly accepted: AcceptedEnd[] = []
   /** The outdated time zone rules that some nodes used, and until when. */
-  readonly oldRules: { readonly rule: OldRule; to: number }[] = []
+  readonly oldRules: { readonly rule: OutdatedZoneRule; to: number }[] = []
   /** The true wall clock minus the monotonic clock. */
   readonly wallOffset: number
   /** When the clients started making calls. */
@@ -73,13 +73,13 @@ export class TaskHistory {
   /** When all ranges were found to have converged, if ever. */
   convergedAt: number | undefined
   /** The ranges that had not converged in time, with the reasons. */
-  apart: ReadonlyMap<number, string> = new Map()
+  unconvergedRanges: ReadonlyMap<number, string> = new Map()
   /** In rush mixes, the ranges that did not converge in time while calls continued. */
-  behind: ReadonlyMap<number, string> = new Map()
+  laggingRanges: ReadonlyMap<number, string> = new Map()
   /** Two resource samples per node, taken some time apart after the mesh became idle. */
-  readonly gauges: Gauge[] = []
+  readonly gauges: NodeSample[] = []
   /** Hourly samples of each running node, in multi-hour simulations. */
-  readonly hours: Hour[] = []
+  readonly hours: HourlySample[] = []
   /** When the calls had finished and the membership views had settled. */
   settledAt: number | undefined
 
@@ -87,12 +87,12 @@ export class TaskHistory {
     this.wallOffset = wallOffset
   }
 
-  story(id: string, loose = false): MeshStory {
-    return storyIn(this.stories, id, loose)
+  taskLog(id: string, loose = false): MeshTaskLog {
+    return getOrCreateTaskLog(this.stories, id, loose)
   }
 
   /** Converts true wall-clock time to monotonic time. */
-  atOf(wall: number): number {
+  toMonotonic(wall: number): number {
     return wall - this.wallOffset
   }
 
@@ -103,7 +103,7 @@ export class TaskHistory {
   }
 
   /** Returns a node's wall-clock reading at the monotonic time `at`. */
-  wallOf(node: number, at: number): number {
+  wallClockOf(node: number, at: number): number {
     const last = this.skews.findLast(skew => skew.node === node && skew.at <= at)
     return at + this.wallOffset + (last?.ms ?? 0)
   }

@@ -9,12 +9,20 @@ import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy.ts'
 import type { Schedule } from '../../../src/model/task/schedule/schedule.ts'
 import type { Random } from '../../../src/ports/random.ts'
 import { Arrivals } from '../../arrivals.ts'
-import { type Conduct, isCancelled, isPaused, lastSpecOf, QUICK, recurs, type Spec } from '../../history.ts'
+import {
+  DEFAULT_BEHAVIOR,
+  type HandlerBehavior,
+  isCancelled,
+  isPaused,
+  lastSpecOf,
+  recurs,
+  type Spec,
+} from '../../history.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
-import { cronAbout, type Night } from './calendar-draws.ts'
+import { type DstTransition, randomCronNear } from './calendar-draws.ts'
 import type { MeshClient } from './mesh-client.ts'
-import type { MeshStory } from './mesh-op.ts'
-import { isAnswered, type PlannedCall } from './planned-calls.ts'
+import type { MeshTaskLog } from './mesh-op.ts'
+import { isLastCallSettled, type PlannedCall } from './planned-calls.ts'
 import type { TaskHistory } from './task-history.ts'
 
 export interface TaskPlan {
@@ -44,7 +52,7 @@ export interface TaskPlan {
   /** Whether to add the audit workload (sim/mesh/audit). */
   readonly hasAudit?: boolean | undefined
   /** The daylight saving transition to simulate. If it is set, most recurring tasks use cron schedules. */
-  readonly night?: Night | undefined
+  readonly night?: DstTransition | undefined
 }
 
 interface WorkloadPorts {
@@ -62,14 +70,14 @@ export class TaskWorkload {
   readonly #plan: TaskPlan
   readonly #arrivals: Arrivals
   /** Tasks with explicit IDs. The workload changes only these. */
-  readonly #named: MeshStory[] = []
+  readonly #named: MeshTaskLog[] = []
   #serial = 0
 
   constructor(ports: WorkloadPorts, clients: readonly MeshClient[], plan: TaskPlan) {
     this.#ports = ports
     this.#clients = clients
     this.#plan = plan
-    this.#arrivals = new Arrivals({ ...ports, gapMs: plan.gapMs, act: () => this.#act() })
+    this.#arrivals = new Arrivals({ ...ports, gapMs: plan.gapMs, act: () => this.#makeRandomCall() })
   }
 
   start(): void {
@@ -83,114 +91,116 @@ export class TaskWorkload {
   /** Cancels all future, recurring and paused tasks. */
   cancelAll(): void {
     const now = this.#ports.clock.now()
-    for (const story of this.#ports.tasks.stories.values()) {
-      if (!story.loose && isAnswered(story) && livesOn(story, now))
-        this.#pick(this.#clients).change('cancel', story)
+    for (const taskLog of this.#ports.tasks.stories.values()) {
+      if (!taskLog.hasConcurrentCalls && isLastCallSettled(taskLog) && hasFutureWork(taskLog, now))
+        this.#pick(this.#clients).change('cancel', taskLog)
     }
   }
 
-  #act(): void {
+  #makeRandomCall(): void {
     const client = this.#pick(this.#clients)
-    if (this.#plan.night !== undefined && this.#float() < 0.4) return this.#recurring(client)
-    const dice = this.#float()
-    if (dice < 0.3) this.#isGenerated(client)
-    else if (dice < 0.34) this.#bulk(client, 3 + this.#below(Math.min(20, this.#plan.gapMs / 10)))
-    else if (dice < 0.44) this.#create(client, this.#instant())
-    else if (dice < 0.5) this.#keyed(client)
-    else if (dice < 0.6) this.#recurring(client)
-    else if (dice < 0.7) this.#raced(client)
+    if (this.#plan.night !== undefined && this.#float() < 0.4) return this.#scheduleRecurring(client)
+    const roll = this.#float()
+    if (roll < 0.3) this.#scheduleWithGeneratedId(client)
+    else if (roll < 0.34) this.#scheduleBatch(client, 3 + this.#below(Math.min(20, this.#plan.gapMs / 10)))
+    else if (roll < 0.44) this.#create(client, this.#randomDueTime())
+    else if (roll < 0.5) this.#scheduleKeyed(client)
+    else if (roll < 0.6) this.#scheduleRecurring(client)
+    else if (roll < 0.7) this.#scheduleAndCancel(client)
     else this.#change(client)
   }
 
   // --- new tasks
 
-  #isGenerated(client: MeshClient): void {
+  #scheduleWithGeneratedId(client: MeshClient): void {
     client.schedule([this.#once(`m.${Buffer.from(this.#ports.random.bytes(9)).toString('hex')}`)])
   }
 
   /** Schedules a batch with IDs from the real generator, which places groups of IDs in the same range. */
-  #bulk(client: MeshClient, count: number): void {
+  #scheduleBatch(client: MeshClient, count: number): void {
     const { clock, random } = this.#ports
     const ids = new IdGenerator(random.bytes(9), () => clock.now())
     client.schedule(Array.from({ length: count }, () => this.#once(ids.next())))
   }
 
-  #once(id: string): { readonly story: MeshStory; readonly spec: Spec } {
+  #once(id: string): { readonly story: MeshTaskLog; readonly spec: Spec } {
     return {
-      story: this.#ports.tasks.story(id),
-      spec: this.#spec(id, { kind: 'at', at: this.#instant() }, { isGenerated: true }),
+      story: this.#ports.tasks.taskLog(id),
+      spec: this.#spec(id, { kind: 'at', at: this.#randomDueTime() }, { isGenerated: true }),
     }
   }
 
-  #create(client: MeshClient, at: number): MeshStory {
-    const story = this.#newStory()
-    client.schedule([{ story, spec: this.#spec(story.id, { kind: 'at', at }) }])
-    return story
+  #create(client: MeshClient, at: number): MeshTaskLog {
+    const taskLog = this.#newNamedTask()
+    client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, { kind: 'at', at }) }])
+    return taskLog
   }
 
   /**
    * Schedules a task with a deduplication key, which determines its ID. The key space is small, so that callers
    * collide.
    */
-  #keyed(client: MeshClient): void {
-    const story = this.#ports.tasks.story(`key-${this.#below(KEYS)}`, true)
+  #scheduleKeyed(client: MeshClient): void {
+    const taskLog = this.#ports.tasks.taskLog(`key-${this.#below(KEYS)}`, true)
     const at = this.#ports.clock.now() + this.#below(15_000)
-    const spec = this.#spec(story.id, { kind: 'at', at }, { ifAbsent: true, keyTtlMs: 20_000 })
-    client.schedule([{ story, spec }])
+    const spec = this.#spec(taskLog.id, { kind: 'at', at }, { ifAbsent: true, keyTtlMs: 20_000 })
+    client.schedule([{ story: taskLog, spec }])
   }
 
-  #recurring(client: MeshClient): void {
-    const living = this.#named.filter(story => recurs(story) && !isCancelled(story))
-    if (living.length >= this.#plan.recurringMax) return this.#change(client)
-    const story = this.#newStory()
-    client.schedule([{ story, spec: this.#spec(story.id, this.#recurrence()) }])
+  #scheduleRecurring(client: MeshClient): void {
+    const active = this.#named.filter(taskLog => recurs(taskLog) && !isCancelled(taskLog))
+    if (active.length >= this.#plan.recurringMax) return this.#change(client)
+    const taskLog = this.#newNamedTask()
+    client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, this.#recurrence()) }])
   }
 
   /** Schedules a one-off task, and cancels it close to its due time. */
-  #raced(client: MeshClient): void {
+  #scheduleAndCancel(client: MeshClient): void {
     const inMs = 1500 + this.#below(5000)
-    const story = this.#create(client, this.#ports.clock.now() + inMs)
+    const taskLog = this.#create(client, this.#ports.clock.now() + inMs)
     const other = this.#pick(this.#clients)
     const atMs = Math.max(1, inMs - 600 + this.#below(900))
     this.#ports.clock.setTimer(atMs, () => {
-      if (!this.#arrivals.isStopped && isAnswered(story)) other.change('cancel', story)
+      if (!this.#arrivals.isStopped && isLastCallSettled(taskLog)) other.change('cancel', taskLog)
     })
   }
 
   // --- changes of existing tasks
 
   #change(client: MeshClient): void {
-    const story = this.#pick(this.#named.slice(-60))
-    if (story === undefined || !isAnswered(story)) return this.#isGenerated(client)
-    const dice = this.#float()
-    if (isPaused(story) && dice < 0.6) client.change('resume', story)
-    else if (dice < 0.2) client.change('cancel', story)
-    else if (dice < 0.34) client.change('pause', story)
-    else if (dice < 0.38) client.change('resume', story)
-    else if (dice < 0.56) client.change('trigger', story)
-    else if (dice < 0.62) client.change('retry', story)
+    const taskLog = this.#pick(this.#named.slice(-60))
+    if (taskLog === undefined || !isLastCallSettled(taskLog)) return this.#scheduleWithGeneratedId(client)
+    const roll = this.#float()
+    if (isPaused(taskLog) && roll < 0.6) client.change('resume', taskLog)
+    else if (roll < 0.2) client.change('cancel', taskLog)
+    else if (roll < 0.34) client.change('pause', taskLog)
+    else if (roll < 0.38) client.change('resume', taskLog)
+    else if (roll < 0.56) client.change('trigger', taskLog)
+    else if (roll < 0.62) client.change('retry', taskLog)
     else {
       // This replaces the task, or starts a new generation if it has finished.
-      const schedule: Schedule = recurs(story) ? this.#recurrence() : { kind: 'at', at: this.#instant() }
-      client.schedule([{ story, spec: this.#spec(story.id, schedule) }])
+      const schedule: Schedule = recurs(taskLog)
+        ? this.#recurrence()
+        : { kind: 'at', at: this.#randomDueTime() }
+      client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, schedule) }])
     }
   }
 
   // --- random values
 
-  #newStory(): MeshStory {
-    const story = this.#ports.tasks.story(`task-${this.#serial++}`)
-    this.#named.push(story)
-    return story
+  #newNamedTask(): MeshTaskLog {
+    const taskLog = this.#ports.tasks.taskLog(`task-${this.#serial++}`)
+    this.#named.push(taskLog)
+    return taskLog
   }
 
   /** Picks a due time: now, soon, later, or after the simulation's end. */
-  #instant(): number {
+  #randomDueTime(): number {
     const now = this.#ports.clock.now()
-    const dice = this.#float()
-    if (dice < 0.25) return now
-    if (dice < 0.65) return now + this.#below(10_000)
-    if (dice < 0.9) return now + this.#below(90_000)
+    const roll = this.#float()
+    if (roll < 0.25) return now
+    if (roll < 0.65) return now + this.#below(10_000)
+    if (roll < 0.9) return now + this.#below(90_000)
     return now + HOUR_MS + this.#below(24 * HOUR_MS)
   }
 
@@ -198,7 +208,7 @@ export class TaskWorkload {
     const { night } = this.#plan
     const { random, clock } = this.#ports
     if (night === undefined || this.#float() < 0.2) return this.#every()
-    return cronAbout(night, clock.now(), random)
+    return randomCronNear(night, clock.now(), random)
   }
 
   #every(): Schedule {
@@ -220,7 +230,11 @@ export class TaskWorkload {
     return {
       name,
       schedule,
-      policy: { ...this.#policy(), timeoutMs, ...(this.#plan.hasStrict === true ? strictness(id) : {}) },
+      policy: {
+        ...this.#policy(),
+        timeoutMs,
+        ...(this.#plan.hasStrict === true ? guaranteePolicyFor(id) : {}),
+      },
       payload: JSON.stringify({ task: id, serial: this.#serial++ }),
       conduct,
       keyTtlMs: rest.keyTtlMs ?? 0,
@@ -241,21 +255,21 @@ export class TaskWorkload {
   }
 
   /** Picks a handler that may hang or fail fatally. A hanging handler gets a timeout, so that its attempt ends. */
-  #badHandler(): [string, Conduct, number] {
+  #badHandler(): [string, HandlerBehavior, number] {
     const known = this.#handler()
-    const dice = this.#float()
-    const conduct = { ...QUICK, durationMs: [1, 100] as const }
-    if (dice < 0.1) return ['flaky', { ...conduct, hangShare: 0.7 }, 500 + this.#below(4000)]
-    if (dice < 0.2) return ['flaky', { ...conduct, failShare: 0.5, fatalShare: 0.4 }, 0]
+    const roll = this.#float()
+    const conduct = { ...DEFAULT_BEHAVIOR, durationMs: [1, 100] as const }
+    if (roll < 0.1) return ['flaky', { ...conduct, hangShare: 0.7 }, 500 + this.#below(4000)]
+    if (roll < 0.2) return ['flaky', { ...conduct, failShare: 0.5, fatalShare: 0.4 }, 0]
     return known
   }
 
-  #handler(): [string, Conduct, number] {
-    const dice = this.#float()
+  #handler(): [string, HandlerBehavior, number] {
+    const roll = this.#float()
     const followUps = this.#float() < 0.08 ? 1 + this.#below(3) : 0
-    if (dice < 0.65) return ['quick', { ...QUICK, followUps }, 0]
-    if (dice < 0.85) return ['slow', { ...QUICK, durationMs: [100, 5000], followUps }, 0]
-    return ['flaky', { ...QUICK, durationMs: [1, 100], failFirst: this.#below(4), followUps }, 0]
+    if (roll < 0.65) return ['quick', { ...DEFAULT_BEHAVIOR, followUps }, 0]
+    if (roll < 0.85) return ['slow', { ...DEFAULT_BEHAVIOR, durationMs: [100, 5000], followUps }, 0]
+    return ['flaky', { ...DEFAULT_BEHAVIOR, durationMs: [1, 100], failFirst: this.#below(4), followUps }, 0]
   }
 
   #float(): number {
@@ -272,15 +286,15 @@ export class TaskWorkload {
 }
 
 /** Derives the guarantee from the ID, because a task's guarantee cannot change when it is replaced. */
-function strictness(id: string): Partial<Policy> {
+function guaranteePolicyFor(id: string): Partial<Policy> {
   const kind = hash32(id) % 4
   if (kind < 2) return {}
   if (kind === 2) return { guarantee: 'exactly-once' }
   return { guarantee: 'at-most-once', retry: { ...DEFAULT_POLICY.retry, max: 1 } }
 }
 
-function livesOn(story: MeshStory, now: number): boolean {
-  if (isCancelled(story)) return false
-  const schedule = lastSpecOf(story)?.schedule
-  return recurs(story) || isPaused(story) || (schedule?.kind === 'at' && schedule.at > now)
+function hasFutureWork(taskLog: MeshTaskLog, now: number): boolean {
+  if (isCancelled(taskLog)) return false
+  const schedule = lastSpecOf(taskLog)?.schedule
+  return recurs(taskLog) || isPaused(taskLog) || (schedule?.kind === 'at' && schedule.at > now)
 }

@@ -6,15 +6,15 @@ import { rangeOf } from '../../../src/lib/hash.ts'
 import { parseRunId } from '../../../src/model/task/ids.ts'
 import { type MeshChecker, seconds } from '../checkers/checker.ts'
 import { clockCaughtUpAt } from '../checkers/own-clock.ts'
-import { keptBy, ownersOf, reasonForTwo } from '../checkers/repetition.ts'
-import { setAsideRuns, wasSetAside } from '../checkers/task-story.ts'
-import { reasonToRepeat } from '../checkers/trouble.ts'
+import { explainSplitBrain, ownersOf, replicatedBy } from '../checkers/repetition.ts'
+import { hasPoisonRun, poisonRuns } from '../checkers/task-story.ts'
+import { explainRestart } from '../checkers/trouble.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
-import type { Gate, TimedEntry, TimingHistory, Waiter } from './timing-history.ts'
+import type { DependentTask, Gate, TimedInvocation, TimingHistory } from './timing-history.ts'
 
 /** Work that becomes due within this time of the simulation's end need not have run. */
-const TAIL_MS = 25_000
+const END_MARGIN_MS = 25_000
 
 /**
  * No handler starts between a confirmed freeze and its thaw, despite partitions, restarts and joins. Runs resume after
@@ -25,19 +25,21 @@ const TAIL_MS = 25_000
 export const freeze: MeshChecker = {
   name: 'freeze',
   check(history, _plan, fail) {
-    const seen = history.tasks?.timing
-    if (seen === undefined) return
-    for (const { from, to } of seen.stillnesses) {
+    const timingHistory = history.tasks?.timing
+    if (timingHistory === undefined) return
+    for (const { from, to } of timingHistory.freezes) {
       history.count('still, s', Math.round((Math.min(to, history.endedAt) - from) / 1000))
-      const entry = seen.entries.find(
+      const entry = timingHistory.entries.find(
         each => each.at > from && each.at < to && !hasOldDisk(history, each, from),
       )
       if (entry !== undefined)
-        fail(`${told(entry)}, though the mesh was still from ${seconds(from)} to ${seconds(to)}`)
+        fail(
+          `${describeInvocation(entry)}, though the mesh was still from ${seconds(from)} to ${seconds(to)}`,
+        )
     }
-    const last = seen.entries.at(-1)
+    const last = timingHistory.entries.at(-1)
     if (last !== undefined && isOverdue(history, last.at))
-      fail(`nothing has begun since ${told(last)}`, 'liveness')
+      fail(`nothing has begun since ${describeInvocation(last)}`, 'liveness')
   },
 }
 
@@ -50,18 +52,19 @@ export const freeze: MeshChecker = {
 export const skip: MeshChecker = {
   name: 'skip',
   check(history, _plan, fail) {
-    const seen = history.tasks?.timing
-    for (const [task, skips] of Map.groupBy(seen?.skips ?? [], each => each.task)) {
-      const entries = (seen as TimingHistory).of(task)
+    const timingHistory = history.tasks?.timing
+    for (const [task, skips] of Map.groupBy(timingHistory?.skips ?? [], each => each.task)) {
+      const entries = (timingHistory as TimingHistory).invocationsOf(task)
       history.count('instants skipped', skips.length)
       for (const { instant, isStrict, answeredAt } of skips) {
         const entry = entries.find(each => each.instant === instant && each.at > answeredAt)
         if (entry === undefined) continue
         const reason = isStrict ? undefined : reasonForTwoOwners(history, [entry], entry.at)
         history.count(`begun though skipped: ${reason ?? 'no reason'}`)
-        if (reason === undefined) fail(`${told(entry)}, though it was skipped at ${seconds(answeredAt)}`)
+        if (reason === undefined)
+          fail(`${describeInvocation(entry)}, though it was skipped at ${seconds(answeredAt)}`)
       }
-      if (isOverdue(history, entries.at(-1)?.at ?? 0) && !wasSetAside(history, { id: task }))
+      if (isOverdue(history, entries.at(-1)?.at ?? 0) && !hasPoisonRun(history, { id: task }))
         fail(`${task} has not gone on after its skips`, 'liveness')
     }
   },
@@ -77,20 +80,22 @@ export const skip: MeshChecker = {
 export const backfill: MeshChecker = {
   name: 'backfill',
   check(history, _plan, fail) {
-    const seen = history.tasks?.timing
-    for (const [task, asked] of Map.groupBy(seen?.backfills ?? [], each => each.task)) {
-      const entries = (seen as TimingHistory).of(task).filter(({ isBackfill }) => isBackfill)
+    const timingHistory = history.tasks?.timing
+    for (const [task, requests] of Map.groupBy(timingHistory?.backfills ?? [], each => each.task)) {
+      const entries = (timingHistory as TimingHistory)
+        .invocationsOf(task)
+        .filter(({ isBackfill }) => isBackfill)
       const byInstant = Map.groupBy(entries, ({ instant }) => instant)
       history.count('instants backfilled', byInstant.size)
       for (const [instant, all] of byInstant) {
-        if (!asked.some(({ since, until }) => since <= instant && instant <= until))
-          fail(`${told(all[0])}, which nobody has asked for`)
-        for (const text of repeated(history, all)) fail(text)
+        if (!requests.some(({ since, until }) => since <= instant && instant <= until))
+          fail(`${describeInvocation(all[0])}, which nobody has asked for`)
+        for (const text of duplicateViolations(history, all)) fail(text)
       }
       const isOver = (at: number): boolean =>
         byInstant.get(at)?.some(hasCompleted) === true ||
-        setAsideRuns(history).some(run => run.backfillOf === task && run.scheduledAt === at)
-      for (const { made, concurrency } of asked) {
+        poisonRuns(history).some(run => run.backfillOf === task && run.scheduledAt === at)
+      for (const { made, concurrency } of requests) {
         const isDue = made !== undefined && isOverdue(history, made.at)
         const missing = isDue ? made.all.find(at => !isOver(at)) : undefined
         if (missing !== undefined)
@@ -103,20 +108,20 @@ export const backfill: MeshChecker = {
             passed.length >= concurrency &&
             reasonForTwoOwners(history, [entry, ...passed], made?.at ?? 0) === undefined
           )
-            fail(`${told(entry)}, before ${told(passed[0])}`)
+            fail(`${describeInvocation(entry)}, before ${describeInvocation(passed[0])}`)
         }
       }
       // A superseded attempt may still be running, but no longer occupies a slot.
-      const counted = [...byInstant.values()].map(newest)
+      const counted = [...byInstant.values()].map(latestAttempt)
       for (const entry of counted) {
         const together = counted.filter(
           each => each.at <= entry.at && hasCompleted(each) && each.completedAt > entry.at,
         )
         if (
-          together.length > (asked[0]?.concurrency ?? 1) &&
+          together.length > (requests[0]?.concurrency ?? 1) &&
           reasonForTwoOwners(history, together, Math.min(...together.map(({ at }) => at))) === undefined
         )
-          fail(`${told(entry)}, as one of ${together.length} at a time`)
+          fail(`${describeInvocation(entry)}, as one of ${together.length} at a time`)
       }
     }
   },
@@ -132,15 +137,15 @@ export const backfill: MeshChecker = {
 export const when: MeshChecker = {
   name: 'when',
   check(history, _plan, fail) {
-    const seen = history.tasks?.timing
-    for (const gate of seen?.gates ?? [])
-      for (const text of wrongReleases(history, seen as TimingHistory, gate)) fail(text)
-    for (const waiter of seen?.waiters ?? [])
-      for (const text of wrongOf(history, seen as TimingHistory, waiter)) {
+    const timingHistory = history.tasks?.timing
+    for (const gate of timingHistory?.gates ?? [])
+      for (const text of gateViolations(history, timingHistory as TimingHistory, gate)) fail(text)
+    for (const waiter of timingHistory?.waiters ?? [])
+      for (const text of dependencyViolations(history, timingHistory as TimingHistory, waiter)) {
         const entries = [waiter.id, ...waiter.all]
-          .flatMap(id => seen?.of(id) ?? [])
+          .flatMap(id => timingHistory?.invocationsOf(id) ?? [])
           .sort((a, b) => a.at - b.at)
-        fail([text, ...entries.map(told)].join('\n      '))
+        fail([text, ...entries.map(describeInvocation)].join('\n      '))
       }
   },
 }
@@ -149,107 +154,113 @@ export const when: MeshChecker = {
  * The dependent `release` task must run once if the completion of `check` is committed, and never otherwise. No fault
  * is an exemption.
  */
-function* wrongReleases(
+function* gateViolations(
   history: MeshHistory,
-  seen: TimingHistory,
+  timingHistory: TimingHistory,
   { check, release, isCancelled }: Gate,
 ): Iterable<string> {
-  const [first, second] = seen.runsOf(release)
-  const attempts = seen.of(check)
+  const [first, second] = timingHistory.runsOf(release)
+  const attempts = timingHistory.invocationsOf(check)
   const end = history.tasks?.pastRuns?.find(({ task }) => task === check)?.state
   const state = isCancelled === true ? 'cancelled' : end
-  const details = attempts.map(each => `\n      ${told(each)}`).join('')
+  const details = attempts.map(each => `\n      ${describeInvocation(each)}`).join('')
   history.count(`awaited checks ${state ?? 'open'}`)
   if (first === undefined) {
-    if (state === 'completed' && isOverdue(history, newest(attempts).completedAt))
+    if (state === 'completed' && isOverdue(history, latestAttempt(attempts).completedAt))
       yield `${release} has not run, though ${check} completed${details}`
     return
   }
   if (state !== undefined && state !== 'completed')
-    yield `${told(first)}, though ${check} is ${state}${details}`
-  else if (attempts.length === 0 || newest(attempts).completedAt > first.at)
-    yield `${told(first)}, before the completion of ${check} that counts${details}`
-  if (second !== undefined) yield `${told(second)}, as a second run for one completion of ${check}${details}`
-  else yield* repeated(history, seen.of(release))
+    yield `${describeInvocation(first)}, though ${check} is ${state}${details}`
+  else if (attempts.length === 0 || latestAttempt(attempts).completedAt > first.at)
+    yield `${describeInvocation(first)}, before the completion of ${check} that counts${details}`
+  if (second !== undefined)
+    yield `${describeInvocation(second)}, as a second run for one completion of ${check}${details}`
+  else yield* duplicateViolations(history, timingHistory.invocationsOf(release))
 }
 
-function* wrongOf(
+function* dependencyViolations(
   history: MeshHistory,
-  seen: TimingHistory,
-  { id, all, from, to }: Waiter,
+  timingHistory: TimingHistory,
+  { id, all, from, to }: DependentTask,
 ): Iterable<string> {
-  const runs = seen.runsOf(id)
+  const runs = timingHistory.runsOf(id)
   history.count('runs after others', runs.length)
   for (const [i, run] of runs.entries()) {
-    yield* repeated(
+    yield* duplicateViolations(
       history,
-      seen.of(id).filter(each => each.run === run.run),
+      timingHistory.invocationsOf(id).filter(each => each.run === run.run),
     )
     for (const awaited of all) {
-      const completions = seen.of(awaited).filter(({ completedAt }) => completedAt <= run.at)
+      const completions = timingHistory
+        .invocationsOf(awaited)
+        .filter(({ completedAt }) => completedAt <= run.at)
       // Only one completion of a strict run counts.
       const count = new Set(completions.map(each => (each.fence === undefined ? each : each.run))).size
       if (count > i) continue
       const reason = count === 0 ? undefined : reasonForTwoOwners(history, runs.slice(0, i + 1), from)
       history.count(`a completion taken twice: ${reason ?? 'no reason'}`)
-      if (reason === undefined) yield `${told(run)} as run ${i + 1}, after ${count} completions of ${awaited}`
+      if (reason === undefined)
+        yield `${describeInvocation(run)} as run ${i + 1}, after ${count} completions of ${awaited}`
     }
   }
   const since = runs.at(-1)?.at ?? from
   const completedAt = all
     .map(each =>
-      seen
+      timingHistory
         .runsOf(each)
         .filter(({ at }) => at > since)
-        .flatMap(({ run }) => seen.of(each).filter(entry => entry.run === run)),
+        .flatMap(({ run }) => timingHistory.invocationsOf(each).filter(entry => entry.run === run)),
     )
     .map(entries => Math.min(...entries.map(entry => entry.completedAt)))
   const dueAt = Math.max(...completedAt)
-  const isHeldUp = setAsideRuns(history).some(
-    ({ task, endedAt }) => [id, ...all].includes(task) && (history.tasks?.atOf(endedAt ?? 0) ?? 0) > since,
+  const isHeldUp = poisonRuns(history).some(
+    ({ task, endedAt }) =>
+      [id, ...all].includes(task) && (history.tasks?.toMonotonic(endedAt ?? 0) ?? 0) > since,
   )
   if (to === Number.POSITIVE_INFINITY && isOverdue(history, dueAt) && !isHeldUp)
     yield `${id} has not run, though all that it waits for had completed by ${seconds(dueAt)}`
 }
 
 /** Reports unexplained duplicates among the invocations of one run. */
-function* repeated(history: MeshHistory, entries: readonly TimedEntry[]): Iterable<string> {
-  yield* repeatedStrict(history, entries)
+function* duplicateViolations(history: MeshHistory, entries: readonly TimedInvocation[]): Iterable<string> {
+  yield* strictViolations(history, entries)
   for (const [i, again] of entries.slice(1).entries()) {
-    const { node, at: since, completedAt } = entries[i] as TimedEntry
-    const settledAt = Math.min(again.at, keptBy(history, completedAt))
+    const { node, at: since, completedAt } = entries[i] as TimedInvocation
+    const settledAt = Math.min(again.at, replicatedBy(history, completedAt))
     const reason =
-      reasonToRepeat(history, { node, since, settledAt, until: again.at }) ??
-      reasonForTwo(history, [node, again.node], since, again.at) ??
+      explainRestart(history, { node, since, settledAt, until: again.at }) ??
+      explainSplitBrain(history, [node, again.node], since, again.at) ??
       // Consider every crash, because the owner may not be the node that ran the handler.
       (history.ends.some(({ at }) => at >= since - 1000 && at <= settledAt) ? 'crash' : undefined)
     history.count(`begun again: ${reason ?? 'no reason'}`)
-    if (reason === undefined) yield `${told(again)}, after ${told(entries[i])}`
+    if (reason === undefined) yield `${describeInvocation(again)}, after ${describeInvocation(entries[i])}`
   }
 }
 
 /** The attempts of a strict occurrence belong to one run, and no attempt is claimed after that run's completion was reported. */
-function* repeatedStrict(history: MeshHistory, entries: readonly TimedEntry[]): Iterable<string> {
+function* strictViolations(history: MeshHistory, entries: readonly TimedInvocation[]): Iterable<string> {
   if (entries.length < 2 || entries[0]?.fence === undefined) return
-  const last = newest(entries)
+  const last = latestAttempt(entries)
   const other = entries.find(({ run }) => run !== last.run)
-  if (other !== undefined) yield `${told(last)}, as a second run after ${told(other)}`
+  if (other !== undefined)
+    yield `${describeInvocation(last)}, as a second run after ${describeInvocation(other)}`
   if (new Set(entries.map(({ fence }) => fence)).size < entries.length)
     yield `two attempts of ${last.run} have the same fence`
   const end = history.tasks?.accepted.find(({ runId, state }) => runId === last.run && state === 'completed')
   if (end !== undefined && end.at < last.at)
-    yield `${told(last)}, after its completion counted at ${seconds(end.at)}`
+    yield `${describeInvocation(last)}, after its completion counted at ${seconds(end.at)}`
 }
 
 /** The attempt with the highest fence, or the latest attempt of an at-least-once run. */
-function newest(entries: readonly TimedEntry[]): TimedEntry {
+function latestAttempt(entries: readonly TimedInvocation[]): TimedInvocation {
   return entries.reduce((best, each) => ((each.fence ?? '') >= (best.fence ?? '') ? each : best))
 }
 
 /** Why the task of these entries may have had two independent owners. Always undefined for a strict task. */
 function reasonForTwoOwners(
   history: MeshHistory,
-  entries: readonly TimedEntry[],
+  entries: readonly TimedInvocation[],
   since: number,
 ): string | undefined {
   if (entries.some(({ fence }) => fence !== undefined)) return undefined
@@ -258,30 +269,30 @@ function reasonForTwoOwners(
     node,
     ...ownersOf(history, rangeOf(parseRunId(run)?.taskId ?? task, RANGES), since, until),
   ])
-  return reasonForTwo(history, nodes, since, until)
+  return explainSplitBrain(history, nodes, since, until)
 }
 
-function hasOldDisk(history: MeshHistory, { at }: TimedEntry, frozenAt: number): boolean {
-  return history.strikes.some(
+function hasOldDisk(history: MeshHistory, { at }: TimedInvocation, frozenAt: number): boolean {
+  return history.injectedFaults.some(
     ({ fault, nodes, from, to }) =>
       fault === 'rollback' &&
       from <= frozenAt &&
       to >= frozenAt &&
       to <= at &&
-      reasonForTwo(history, nodes, to, at) !== undefined,
+      explainSplitBrain(history, nodes, to, at) !== undefined,
   )
 }
 
 /** Whether work that was due at `dueAt` must have happened before the end of the simulation. */
 function isOverdue(history: MeshHistory, dueAt: number): boolean {
-  return Math.max(dueAt, clockCaughtUpAt(history)) < history.endedAt - TAIL_MS
+  return Math.max(dueAt, clockCaughtUpAt(history)) < history.endedAt - END_MARGIN_MS
 }
 
-function hasCompleted({ completedAt }: TimedEntry): boolean {
+function hasCompleted({ completedAt }: TimedInvocation): boolean {
   return completedAt < Number.POSITIVE_INFINITY
 }
 
-function told(entry: TimedEntry | undefined): string {
+function describeInvocation(entry: TimedInvocation | undefined): string {
   if (entry === undefined) return ''
   const end = hasCompleted(entry) ? ` and completed at ${seconds(entry.completedAt)}` : ''
   return `${entry.run} began on n${entry.node} at ${seconds(entry.at)}${end}`

@@ -17,7 +17,7 @@ export interface TimedPayload {
 /**
  * One handler invocation. A replay after a durable sleep counts as another. `at` and `completedAt` are monotonic times.
  */
-export interface TimedEntry {
+export interface TimedInvocation {
   readonly task: string
   readonly run: string
   /** The run's scheduled time in epoch ms. */
@@ -32,12 +32,12 @@ export interface TimedEntry {
 }
 
 /** The interval from the confirmation of a freeze to the request to thaw. */
-export interface Stillness {
+export interface FreezeInterval {
   readonly from: number
   to: number
 }
 
-export interface AskedBackfill {
+export interface BackfillCall {
   readonly task: string
   readonly concurrency: number
   /** The inclusive bounds of the backfill, in epoch ms. */
@@ -48,7 +48,7 @@ export interface AskedBackfill {
 }
 
 /** A skip that was acknowledged to its caller. */
-export interface AnsweredSkip {
+export interface AcknowledgedSkip {
   readonly task: string
   readonly isStrict: boolean
   /** The skipped occurrence in epoch ms. */
@@ -57,7 +57,7 @@ export interface AnsweredSkip {
 }
 
 /** A task with `when`. It is active from the acknowledgement of its creation until its cancellation is requested. */
-export interface Waiter {
+export interface DependentTask {
   readonly id: string
   readonly all: readonly string[]
   readonly from: number
@@ -74,20 +74,22 @@ export interface Gate {
 
 export class TimingHistory {
   /** All invocations in chronological order. */
-  readonly entries: TimedEntry[] = []
-  readonly stillnesses: Stillness[] = []
+  readonly entries: TimedInvocation[] = []
+  readonly freezes: FreezeInterval[] = []
   readonly gates: Gate[] = []
-  readonly skips: AnsweredSkip[] = []
-  readonly backfills: AskedBackfill[] = []
-  readonly waiters: Waiter[] = []
+  readonly skips: AcknowledgedSkip[] = []
+  readonly backfills: BackfillCall[] = []
+  readonly waiters: DependentTask[] = []
 
-  of(task: string): TimedEntry[] {
+  invocationsOf(task: string): TimedInvocation[] {
     return this.entries.filter(entry => entry.task === task)
   }
 
   /** Returns the first invocation of each of the task's runs. */
-  runsOf(task: string): TimedEntry[] {
-    return [...Map.groupBy(this.of(task), ({ run }) => run).values()].map(([first]) => first as TimedEntry)
+  runsOf(task: string): TimedInvocation[] {
+    return [...Map.groupBy(this.invocationsOf(task), ({ run }) => run).values()].map(
+      ([first]) => first as TimedInvocation,
+    )
   }
 }
 

@@ -4,7 +4,7 @@ import type { Execution } from '../../../src/engine/assembly/execution.ts'
 import { Freeze } from '../../../src/engine/requests/freeze.ts'
 import { RunWriter } from '../../../src/engine/runs/lifecycle/run-writer.ts'
 import type { LiveRecord } from '../../../src/engine/runs/live-run.ts'
-import { type KeptMark, Marks } from '../../../src/engine/runs/when/marks.ts'
+import { MarkerIndex, type StoredMarker } from '../../../src/engine/runs/when/marks.ts'
 import { TaskStore } from '../../../src/engine/store/task-store.ts'
 import { withSchedule } from '../../../src/model/task/definition.ts'
 import type { FreezeProgress } from '../../../src/model/task/freeze.ts'
@@ -60,11 +60,11 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
   patched(
     'completion-reused',
     'what the last run has taken counts once more, beside a new completion of another task',
-    Marks.prototype,
+    MarkerIndex.prototype,
     'of',
     of => {
       return function (this: unknown, ...args) {
-        const marks = of.apply(this, args) as KeptMark[]
+        const marks = of.apply(this, args) as StoredMarker[]
         const [counted, first] = ['counted', 'completed'].map(wanted =>
           marks.find(({ kind }) => kind === wanted),
         )
@@ -80,7 +80,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
     'completion-told-later',
     'a completion is told to those that wait for it a little after it is written, and not with it',
     RunWriter.prototype,
-    'writeWith',
+    'writeWithFollowUps',
     (writeWith, { clock }) => {
       return function (this: unknown, ...args) {
         const [run, marks, write] = args as [{ record: LiveRecord }, Uint8Array[], () => void]
@@ -94,15 +94,15 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
 ]
 
 /** Only a mesh with several nodes can expose this mutant. */
-export const SILENCE_AS_CONSENT: Mutant = patched(
+export const UNCONFIRMED_FREEZE: Mutant = patched(
   'silence-as-consent',
   'a freeze is confirmed though a node has not answered',
   Freeze.prototype,
   'progress',
   progress =>
     async function (this: unknown) {
-      const told = (await progress.call(this)) as FreezeProgress
-      return { ...told, isStill: told.freeze !== null && told.running === 0 }
+      const reported = (await progress.call(this)) as FreezeProgress
+      return { ...reported, isStill: reported.freeze !== null && reported.running === 0 }
     },
   'timing-partition',
 )
@@ -112,7 +112,7 @@ export const UNCOMMITTED_COMPLETION: Mutant = patched(
   'when-before-commit',
   'a strict completion triggers its `when` tasks even if the completion is never committed',
   RunWriter.prototype,
-  'writeWith',
+  'writeWithFollowUps',
   writeWith =>
     function (this: unknown, ...args) {
       const [run, marks, write] = args as [{ record: LiveRecord }, Uint8Array[], () => void]

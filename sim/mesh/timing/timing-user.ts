@@ -20,7 +20,7 @@ interface UserPorts {
   readonly nodes: readonly TaskNode[]
 }
 
-const PATIENCE_MS = 20_000
+const CALL_TIMEOUT_MS = 20_000
 const RETRY = { kind: 'fixed', base: 200, max: 1000 } as const
 
 export class TimingUser {
@@ -49,7 +49,7 @@ export class TimingUser {
     return sleep(this.#process.clock, leastMs + this.random.float() * (mostMs - leastMs))
   }
 
-  async until<T>(act: (client: BaseClient) => Promise<T>): Promise<T> {
+  async callUntilSuccess<T>(act: (client: BaseClient) => Promise<T>): Promise<T> {
     for (;;) {
       const answer = await this.call(act)
       if (answer !== undefined) return answer
@@ -58,7 +58,10 @@ export class TimingUser {
   }
 
   /** Makes one call. Resolves with undefined if the call is rejected or times out. */
-  async call<T>(act: (client: BaseClient) => Promise<T>, patienceMs = PATIENCE_MS): Promise<T | undefined> {
+  async call<T>(
+    act: (client: BaseClient) => Promise<T>,
+    timeoutMs = CALL_TIMEOUT_MS,
+  ): Promise<T | undefined> {
     const { nodes, history } = this.#ports
     const { random } = this
     const { clock } = this.#process
@@ -77,10 +80,10 @@ export class TimingUser {
         },
       },
       { worker: `${this.#name}-${this.#calls}`, profile: 'balanced', concurrency: 1, handlers: {} },
-      { what: 'client', events: {}, isAlone: false },
+      { what: 'client', events: {}, isStandalone: false },
     )
     const end = (): void => die(new CarillonError('CLOSED', 'the command has ended'))
-    const timer = clock.setTimer(patienceMs, end)
+    const timer = clock.setTimer(timeoutMs, end)
     try {
       return await Promise.race([act(client), died])
     } catch (error) {

@@ -12,7 +12,7 @@ import type { Trace } from '../../trace.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshHistory } from '../history.ts'
 import type { TaskNode } from '../tasks/engine-link.ts'
-import type { AskedBackfill, Gate, TimingHistory } from './timing-history.ts'
+import type { BackfillCall, Gate, TimingHistory } from './timing-history.ts'
 import { TimingUser } from './timing-user.ts'
 
 interface WorkloadPorts {
@@ -37,7 +37,7 @@ const CHECK_MS = 4000
 export class TimingWorkload {
   readonly #ports: WorkloadPorts
   readonly #process: SimulatedProcess
-  #isCalm = false
+  #isStopped = false
   /** Number of freezes that are not thawed yet, plus backfill calls without a response. */
   openCount = 0
 
@@ -48,49 +48,49 @@ export class TimingWorkload {
 
   start(): void {
     const users = [
-      this.#freezes(),
-      this.#gates(),
-      ...GUARANTEES.map((guarantee, i) => this.#backfills(`past-${i}`, guarantee, 1 + 2 * i)),
-      ...GUARANTEES.map((guarantee, i) => this.#skips(`skipping-${i}`, guarantee)),
-      ...Array.from({ length: WAITERS }, (_, i) => this.#waiters(i)),
+      this.#runFreezes(),
+      this.#runGates(),
+      ...GUARANTEES.map((guarantee, i) => this.#runBackfills(`past-${i}`, guarantee, 1 + 2 * i)),
+      ...GUARANTEES.map((guarantee, i) => this.#runSkips(`skipping-${i}`, guarantee)),
+      ...Array.from({ length: WAITERS }, (_, i) => this.#runDependencies(i)),
     ]
     for (const user of users)
       user.catch((error: unknown) => this.#ports.history.fault(`a user failed: ${error}`))
   }
 
   stop(): void {
-    this.#isCalm = true
+    this.#isStopped = true
   }
 
   end(): void {
     this.#process.die(false)
   }
 
-  async #freezes(): Promise<void> {
+  async #runFreezes(): Promise<void> {
     const { clock, seen, history } = this.#ports
     const user = this.#user('freezes')
     const busy = ['tick', 'strict', 'steps'].map((id, i) => ({
       ...user.task(id, i === 1 ? 'exactly-once' : 'at-least-once'),
       ...{ every: 1000 + 700 * i, payload: { ms: 300 * i, sleepMs: id === 'steps' ? 1500 : undefined } },
     }))
-    await user.until(client => client.schedule(busy))
-    const thaw = (): Promise<unknown> => user.until(client => client.thaw())
-    while (!this.#isCalm) {
+    await user.callUntilSuccess(client => client.schedule(busy))
+    const thaw = (): Promise<unknown> => user.callUntilSuccess(client => client.thaw())
+    while (!this.#isStopped) {
       await user.pause(8000, 25_000)
-      if (this.#isCalm) break
+      if (this.#isStopped) break
       this.openCount++
-      const isStill = (await user.call(client => client.freeze({ for: '30d' }))) !== undefined
-      history.count(isStill ? 'freezes confirmed' : 'freezes not confirmed')
-      const stillness = { from: clock.monotonic(), to: Number.POSITIVE_INFINITY }
-      if (isStill) seen.stillnesses.push(stillness)
-      await user.pause(2000, isStill ? 25_000 : 3000)
-      stillness.to = clock.monotonic()
+      const isFrozen = (await user.call(client => client.freeze({ for: '30d' }))) !== undefined
+      history.count(isFrozen ? 'freezes confirmed' : 'freezes not confirmed')
+      const interval = { from: clock.monotonic(), to: Number.POSITIVE_INFINITY }
+      if (isFrozen) seen.freezes.push(interval)
+      await user.pause(2000, isFrozen ? 25_000 : 3000)
+      interval.to = clock.monotonic()
       await thaw()
       this.openCount--
     }
     // A freeze call that timed out may take effect after its thaw, so keep checking.
     for (;;) {
-      if ((await user.until(client => client.frozen())).freeze !== null) await thaw()
+      if ((await user.callUntilSuccess(client => client.frozen())).freeze !== null) await thaw()
       await user.pause(3000, 3000)
     }
   }
@@ -99,53 +99,53 @@ export class TimingWorkload {
    * Skips occurrences far enough ahead that the owner may change first. With `misfire: 'all'`, a lost skip always
    * causes a run.
    */
-  async #skips(task: string, guarantee: TaskOptions['guarantee']): Promise<void> {
+  async #runSkips(task: string, guarantee: TaskOptions['guarantee']): Promise<void> {
     const { clock, seen } = this.#ports
     const user = this.#user(task)
     const { random } = user
     const deploy = (client: BaseClient) =>
       client.schedule({ ...user.task(task, guarantee), every: SKIPPED_EVERY_MS, misfire: 'all' })
-    await user.until(deploy)
-    while (!this.#isCalm) {
+    await user.callUntilSuccess(deploy)
+    while (!this.#isStopped) {
       const instant = (Math.ceil(clock.now() / SKIPPED_EVERY_MS) + below(random, 12)) * SKIPPED_EVERY_MS
-      const told = await user.call(client => client.skip(task, instant).catch(isPast))
+      const response = await user.call(client => client.skip(task, instant).catch(ignorePastOccurrence))
       const isStrict = guarantee === 'exactly-once'
-      if (told !== undefined) seen.skips.push({ task, isStrict, instant, answeredAt: clock.monotonic() })
+      if (response !== undefined) seen.skips.push({ task, isStrict, instant, answeredAt: clock.monotonic() })
       if (random.float() < 0.2) await user.call(deploy)
       await user.pause(1000, 6000)
     }
   }
 
-  async #backfills(task: string, guarantee: TaskOptions['guarantee'], concurrency: number): Promise<void> {
+  async #runBackfills(task: string, guarantee: TaskOptions['guarantee'], concurrency: number): Promise<void> {
     const { clock, seen } = this.#ports
     const user = this.#user(task)
     const { random } = user
-    await user.until(client => client.schedule({ ...user.task(task, guarantee), every: HOUR_MS }))
+    await user.callUntilSuccess(client => client.schedule({ ...user.task(task, guarantee), every: HOUR_MS }))
     const origin = Math.floor(clock.now() / HOUR_MS) * HOUR_MS - 10_000 * HOUR_MS
-    for (let round = 0; !this.#isCalm; round++) {
+    for (let round = 0; !this.#isStopped; round++) {
       // Most backfill intervals overlap earlier ones.
       const since = origin + below(random, 4 * round + 1) * HOUR_MS
-      const asked: AskedBackfill = { task, concurrency, since, until: since + below(random, 10) * HOUR_MS }
-      seen.backfills.push(asked)
+      const request: BackfillCall = { task, concurrency, since, until: since + below(random, 10) * HOUR_MS }
+      seen.backfills.push(request)
       const backfill = (client: BaseClient) =>
-        client.backfill(task, { since, until: asked.until, concurrency })
+        client.backfill(task, { since, until: request.until, concurrency })
       this.openCount++
       // Simulate a command that is killed before it finishes.
       if (random.float() < 0.3) await user.call(backfill, random.float() * 10)
-      const { instants } = await user.until(backfill)
+      const { instants } = await user.callUntilSuccess(backfill)
       this.openCount--
       const fresh = instants.filter(({ state }) => state === 'new').map(({ at }) => at)
-      asked.made = { at: clock.monotonic(), all: instants.map(({ at }) => at), fresh }
+      request.made = { at: clock.monotonic(), all: instants.map(({ at }) => at), fresh }
       await user.pause(1000, 8000)
     }
   }
 
   /** Exercises `when`. Each dependency completes once per round, so a lost completion blocks this user permanently. */
-  async #waiters(number: number): Promise<void> {
+  async #runDependencies(number: number): Promise<void> {
     const { clock, seen } = this.#ports
     const user = this.#user(`waiter-${number}`)
     const { random } = user
-    for (let n = 0; !this.#isCalm; n++) {
+    for (let n = 0; !this.#isStopped; n++) {
       const [id, recurring, once] = ['report', 'load', 'rates'].map(name => `${name}-${number}-${n}`) as [
         string,
         string,
@@ -154,15 +154,17 @@ export class TimingWorkload {
       const waiting = { ...user.task(id, pickOf(random, GUARANTEES)), when: { all: [recurring, once] } }
       const yearly = { ...user.task(recurring, pickOf(random, GUARANTEES)), cron: '0 0 29 2 *' }
       const deploy = (...tasks: TaskOptions[]): Promise<unknown> =>
-        user.until(client => client.schedule(tasks.map(task => ({ ...task, payload: user.payload() }))))
+        user.callUntilSuccess(client =>
+          client.schedule(tasks.map(task => ({ ...task, payload: user.payload() }))),
+        )
       await deploy(waiting)
       const waiter = { id, all: waiting.when.all, from: clock.monotonic(), to: Number.POSITIVE_INFINITY }
       seen.waiters.push(waiter)
       await deploy(yearly)
-      for (let round = 1; round <= ROUNDS && !this.#isCalm; round++) {
+      for (let round = 1; round <= ROUNDS && !this.#isStopped; round++) {
         const runs = seen.runsOf(id).length
         const acts = [
-          () => user.until(client => client.trigger(recurring)),
+          () => user.callUntilSuccess(client => client.trigger(recurring)),
           () => deploy(user.task(once, 'at-least-once')),
           () => deploy(waiting, yearly),
         ]
@@ -173,15 +175,16 @@ export class TimingWorkload {
         while (seen.runsOf(id).length === runs) await user.pause(200, 200)
       }
       waiter.to = clock.monotonic()
-      for (const each of [id, recurring]) await user.until(client => client.cancel(each).catch(notFound))
+      for (const each of [id, recurring])
+        await user.callUntilSuccess(client => client.cancel(each).catch(ignoreNotFound))
     }
   }
 
   /** Cancels exactly-once `check` tasks around the time of their completion, while a `release` task depends on each. */
-  async #gates(): Promise<void> {
+  async #runGates(): Promise<void> {
     const { seen } = this.#ports
     const user = this.#user('gates')
-    for (let round = 0; !this.#isCalm; round++) {
+    for (let round = 0; !this.#isStopped; round++) {
       const gates = Array.from(
         { length: GATES },
         (_, i): Gate => ({ check: `check-${round}-${i}`, release: `release-${round}-${i}` }),
@@ -190,7 +193,7 @@ export class TimingWorkload {
         ...user.task(release, 'exactly-once'),
         when: { all: [check] },
       }))
-      await user.until(client => client.schedule(releases))
+      await user.callUntilSuccess(client => client.schedule(releases))
       seen.gates.push(...gates)
       // A repeated call could create a check again after that check has ended.
       const checks = gates.map(({ check }) => ({
@@ -198,11 +201,13 @@ export class TimingWorkload {
         payload: { ms: CHECK_MS },
       }))
       if ((await user.call(client => client.schedule(checks))) === undefined) continue
-      while (gates.every(({ check }) => seen.of(check).length === 0)) await user.pause(500, 500)
+      while (gates.every(({ check }) => seen.invocationsOf(check).length === 0)) await user.pause(500, 500)
       await Promise.all(
         gates.map(async gate => {
           await user.pause(CHECK_MS - 1000, CHECK_MS + 500)
-          gate.isCancelled = await user.until(client => client.cancel(gate.check).catch(notFound))
+          gate.isCancelled = await user.callUntilSuccess(client =>
+            client.cancel(gate.check).catch(ignoreNotFound),
+          )
         }),
       )
     }
@@ -213,13 +218,13 @@ export class TimingWorkload {
   }
 }
 
-function notFound(error: unknown): false {
+function ignoreNotFound(error: unknown): false {
   if (isCarillonError(error, 'NOT_FOUND')) return false
   throw error
 }
 
 /** Ignores the error for an occurrence that had already passed on the owner's clock when the call arrived. */
-function isPast(error: unknown): undefined {
+function ignorePastOccurrence(error: unknown): undefined {
   if (isCarillonError(error, 'INVALID') && error.message.includes('that time is in the past'))
     return undefined
   throw error

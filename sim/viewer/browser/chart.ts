@@ -1,17 +1,17 @@
 /** The timeline chart. Its canvas has the size of the viewport, and is redrawn as the lanes scroll. */
 
 import { KINDS } from '../kinds.ts'
-import { instantText, runTicks } from '../model/instants.ts'
+import { formatVirtualTime, runTicks } from '../model/instants.ts'
 import { layoutOf, type PlacedLane, placeAt } from '../model/layout.ts'
-import { endOf, seenIn } from '../model/rows.ts'
-import { byId, colourOf, type Sheet, sheetOf } from './dom.ts'
+import { endOf, visibleIndexRange } from '../model/rows.ts'
+import { byId, colourOf, type DrawingSurface, prepareCanvas } from './dom.ts'
 import type { PageState } from './page-state.ts'
-import { type Brush, paintRow } from './paint.ts'
+import { type PaintContext, paintRow } from './paint.ts'
 
 export const GUTTER_PX = 74
 const RULER_PX = 22
 /** Maximum distance between the pointer and an item that counts as a hit. */
-const NEAR_PX = 4
+const HIT_RADIUS_PX = 4
 
 export class Chart {
   readonly #state: PageState
@@ -25,7 +25,7 @@ export class Chart {
     this.#state = state
     this.#scroll.addEventListener('scroll', () => this.draw())
     new ResizeObserver(() => state.changed()).observe(this.#scroll)
-    state.show(() => this.draw())
+    state.subscribe(() => this.draw())
   }
 
   get #width(): number {
@@ -44,16 +44,16 @@ export class Chart {
     const all = Number(this.#spacer.dataset.height) + RULER_PX
     this.#spacer.style.height = `${Math.max(0, all - height)}px`
     this.#canvas.style.height = `${height}px`
-    const sheet = sheetOf(this.#canvas, this.#scroll.clientWidth, height)
+    const sheet = prepareCanvas(this.#canvas, this.#scroll.clientWidth, height)
     const top = this.#scroll.scrollTop - RULER_PX
-    const brush: Brush = {
+    const brush: PaintContext = {
       context: sheet.context,
       state: this.#state,
       left: GUTTER_PX,
       width: this.#width,
       top,
     }
-    this.#paintGround(sheet, top)
+    this.#paintBackground(sheet, top)
     sheet.context.save()
     sheet.context.beginPath()
     sheet.context.rect(GUTTER_PX, RULER_PX, this.#width, height)
@@ -69,7 +69,7 @@ export class Chart {
 
   // --- coordinates and hit testing
 
-  atOf(clientX: number): number {
+  timeAt(clientX: number): number {
     const { from, to } = this.#state.span
     const x = clientX - this.#canvas.getBoundingClientRect().left - GUTTER_PX
     return from + (Math.min(Math.max(x, 0), this.#width) / this.#width) * (to - from)
@@ -94,12 +94,12 @@ export class Chart {
     if (place?.row === undefined || this.isGutter(clientX)) return undefined
     const { row } = place
     const { items } = this.#state.recording
-    const at = this.atOf(clientX)
-    const near = NEAR_PX * this.msPerPx
+    const at = this.timeAt(clientX)
+    const near = HIT_RADIUS_PX * this.msPerPx
     const track = Math.floor((this.#yOf(clientY) - row.y) / row.trackPx)
-    const [first, behind] = seenIn(row.items, items, { from: at - near, to: at + near })
+    const [first, endIndex] = visibleIndexRange(row.items, items, { from: at - near, to: at + near })
     let best: { readonly index: number; readonly cost: number } | undefined
-    for (let place = first; place < behind; place++) {
+    for (let place = first; place < endIndex; place++) {
       const index = row.items.items[place] as number
       const item = this.#state.item(index)
       if (endOf(item) < at - near || !this.#state.isShown(index)) continue
@@ -144,14 +144,14 @@ export class Chart {
 
   // --- background and overlays
 
-  #paintGround({ context, width }: Sheet, top: number): void {
+  #paintBackground({ context, width }: DrawingSurface, top: number): void {
     const { violation, recording, selected } = this.#state
     const chosen = selected === undefined ? undefined : this.#state.item(selected)
     for (const { lane, y, height } of this.#lanes) {
-      const isAccused = violation?.lanes.includes(lane) === true
+      const isInViolation = violation?.lanes.includes(lane) === true
       context.fillStyle = colourOf(lane % 2 === 0 ? 'page' : 'stripe')
       context.fillRect(0, y - top, width, height)
-      if (isAccused) {
+      if (isInViolation) {
         context.fillStyle = colourOf('violation-soft')
         context.fillRect(0, y - top, GUTTER_PX, height)
         context.fillStyle = colourOf('violation')
@@ -160,7 +160,7 @@ export class Chart {
         context.fillStyle = colourOf('accent')
         context.fillRect(0, y - top, 4, height)
       }
-      context.fillStyle = colourOf(isAccused ? 'violation' : 'text')
+      context.fillStyle = colourOf(isInViolation ? 'violation' : 'text')
       context.font = '600 12px system-ui, sans-serif'
       context.textBaseline = 'middle'
       context.fillText(recording.lanes[lane]?.name ?? '', 9, y - top + height / 2, GUTTER_PX - 12)
@@ -176,8 +176,8 @@ export class Chart {
     const row = this.#lanes[lane]?.rows.find(each => each.items.row === 'acts')?.items
     if (row === undefined) return
     const at = pointerAt ?? (span.from + span.to) / 2
-    const [first, behind] = seenIn(row, recording.items, { from: at, to: at })
-    const count = row.items.slice(first, behind).filter(index => {
+    const [first, endIndex] = visibleIndexRange(row, recording.items, { from: at, to: at })
+    const count = row.items.slice(first, endIndex).filter(index => {
       const item = this.#state.item(index)
       return item.kind === 'acts' && endOf(item) > at
     }).length
@@ -186,7 +186,7 @@ export class Chart {
     context.fillText(`${count} of ${recording.ranges} ranges`, 9, y, GUTTER_PX - 12)
   }
 
-  #paintViolation({ context, height }: Sheet): void {
+  #paintViolation({ context, height }: DrawingSurface): void {
     const { violation } = this.#state
     if (violation === undefined) return
     const [from, to] = [this.#xOf(violation.from), this.#xOf(violation.to)]
@@ -198,7 +198,7 @@ export class Chart {
     context.globalAlpha = 1
   }
 
-  #paintRuler({ context, width, height }: Sheet): void {
+  #paintRuler({ context, width, height }: DrawingSurface): void {
     const { span, pointerAt, violation, selected } = this.#state
     context.fillStyle = colourOf('panel')
     context.fillRect(0, 0, width, RULER_PX)
@@ -240,14 +240,14 @@ export class Chart {
     at: number,
     tone: string,
     height: number,
-    isTold = false,
+    hasLabel = false,
   ): void {
     const x = this.#xOf(at)
     if (x < GUTTER_PX) return
     context.fillStyle = colourOf(tone)
-    context.fillRect(x, isTold ? 0 : RULER_PX, 1, height)
-    if (!isTold) return
-    const label = instantText(at)
+    context.fillRect(x, hasLabel ? 0 : RULER_PX, 1, height)
+    if (!hasLabel) return
+    const label = formatVirtualTime(at)
     const room = context.measureText(label).width + 8
     const left = Math.min(x, GUTTER_PX + this.#width - room)
     context.fillRect(left, 0, room, RULER_PX - 1)

@@ -1,8 +1,8 @@
 /** Handles pointer, wheel and keyboard input in the timeline viewer. */
 
-import { instantText } from '../model/instants.ts'
+import { formatVirtualTime } from '../model/instants.ts'
 import type { Chart } from './chart.ts'
-import { byId, made } from './dom.ts'
+import { byId, createElement } from './dom.ts'
 import { type Header, toggle } from './header.ts'
 import type { PageState } from './page-state.ts'
 
@@ -12,22 +12,22 @@ const WHEEL_FACTOR = 1.0015
 
 export function controls(state: PageState, chart: Chart, header: Header): void {
   const canvas = byId('lanes', HTMLCanvasElement)
-  pointer(state, chart, canvas)
+  bindPointer(state, chart, canvas)
   canvas.addEventListener(
     'wheel',
     event => {
       // Over the lane names, the wheel scrolls instead of zooming.
       if (chart.isGutter(event.clientX)) return
       event.preventDefault()
-      const isAcross = event.shiftKey || Math.abs(event.deltaX) > Math.abs(event.deltaY)
-      const delta = isAcross && event.deltaX !== 0 ? event.deltaX : event.deltaY
+      const isHorizontal = event.shiftKey || Math.abs(event.deltaX) > Math.abs(event.deltaY)
+      const delta = isHorizontal && event.deltaX !== 0 ? event.deltaX : event.deltaY
       const px = event.deltaMode === WheelEvent.DOM_DELTA_PIXEL ? delta : delta * 30
-      if (isAcross) state.pan((px * chart.msPerPx) / (state.span.to - state.span.from))
-      else state.zoom(WHEEL_FACTOR ** px, chart.atOf(event.clientX))
+      if (isHorizontal) state.pan((px * chart.msPerPx) / (state.span.to - state.span.from))
+      else state.zoom(WHEEL_FACTOR ** px, chart.timeAt(event.clientX))
     },
     { passive: false },
   )
-  document.addEventListener('keydown', event => keys(event, state, chart, header))
+  document.addEventListener('keydown', event => onViewerKey(event, state, chart, header))
 }
 
 interface Drag {
@@ -39,7 +39,7 @@ interface Drag {
   isMoving: boolean
 }
 
-function pointer(state: PageState, chart: Chart, canvas: HTMLCanvasElement): void {
+function bindPointer(state: PageState, chart: Chart, canvas: HTMLCanvasElement): void {
   let drag: Drag | undefined
   canvas.addEventListener('pointerdown', event => {
     if (event.button !== 0) return
@@ -62,9 +62,9 @@ function pointer(state: PageState, chart: Chart, canvas: HTMLCanvasElement): voi
     drag = undefined
     if (ended === undefined) return
     if (ended.isMoving && ended.isMarking) {
-      const [a, b] = [chart.atOf(ended.fromX), chart.atOf(event.clientX)]
-      state.look({ from: Math.min(a, b), to: Math.max(a, b) })
-    } else if (!ended.isMoving) clicked(state, chart, event)
+      const [a, b] = [chart.timeAt(ended.fromX), chart.timeAt(event.clientX)]
+      state.setSpan({ from: Math.min(a, b), to: Math.max(a, b) })
+    } else if (!ended.isMoving) onChartClick(state, chart, event)
   })
   canvas.addEventListener('pointerleave', () => {
     state.hover(undefined, undefined)
@@ -72,12 +72,12 @@ function pointer(state: PageState, chart: Chart, canvas: HTMLCanvasElement): voi
   })
   canvas.addEventListener('dblclick', event => {
     const index = chart.itemAt(event.clientX, event.clientY)
-    if (index !== undefined) state.lookAtItem(index)
+    if (index !== undefined) state.zoomToItem(index)
   })
 }
 
 /** Selects the clicked item. A click on a lane name toggles a filter for that lane. */
-function clicked(state: PageState, chart: Chart, { clientX, clientY }: PointerEvent): void {
+function onChartClick(state: PageState, chart: Chart, { clientX, clientY }: PointerEvent): void {
   if (!chart.isGutter(clientX)) return state.select(chart.itemAt(clientX, clientY))
   const lane = chart.laneAt(clientY)
   const name = lane === undefined ? '' : (state.recording.lanes[lane]?.name.replace(' ', '-') ?? '')
@@ -86,19 +86,19 @@ function clicked(state: PageState, chart: Chart, { clientX, clientY }: PointerEv
 
 function hover(state: PageState, chart: Chart, { clientX, clientY }: PointerEvent): void {
   const index = chart.itemAt(clientX, clientY)
-  state.hover(index, chart.isGutter(clientX) ? undefined : chart.atOf(clientX))
+  state.hover(index, chart.isGutter(clientX) ? undefined : chart.timeAt(clientX))
   const tip = byId('tip', HTMLElement)
   tip.hidden = index === undefined
   if (index === undefined) return
   const item = state.item(index)
   const until =
-    item.to === undefined ? '' : ` to ${Number.isFinite(item.to) ? instantText(item.to) : 'the end'}`
-  tip.replaceChildren(item.text, made('small', '', `${instantText(item.from)}${until}`))
+    item.to === undefined ? '' : ` to ${Number.isFinite(item.to) ? formatVirtualTime(item.to) : 'the end'}`
+  tip.replaceChildren(item.text, createElement('small', '', `${formatVirtualTime(item.from)}${until}`))
   tip.style.left = `${Math.min(clientX + 14, innerWidth - tip.offsetWidth - 8)}px`
   tip.style.top = `${Math.min(clientY + 16, innerHeight - tip.offsetHeight - 8)}px`
 }
 
-function keys(event: KeyboardEvent, state: PageState, chart: Chart, header: Header): void {
+function onViewerKey(event: KeyboardEvent, state: PageState, chart: Chart, header: Header): void {
   if (event.ctrlKey || event.metaKey || event.altKey) return
   if (event.target instanceof HTMLInputElement && event.target.type === 'search') {
     if (event.key === 'Escape') event.target.blur()
@@ -120,14 +120,14 @@ const KEY_ACTIONS: Readonly<Record<string, (state: PageState, chart: Chart, head
   '+': state => state.zoom(0.6),
   '=': state => state.zoom(0.6),
   '-': state => state.zoom(1 / 0.6),
-  '0': state => state.look(state.bounds),
-  Home: state => state.look(state.bounds),
-  n: (state, chart) => stepped(state, chart, 1),
-  p: (state, chart) => stepped(state, chart, -1),
+  '0': state => state.setSpan(state.bounds),
+  Home: state => state.setSpan(state.bounds),
+  n: (state, chart) => stepSelection(state, chart, 1),
+  p: (state, chart) => stepSelection(state, chart, -1),
   v: state => state.nextViolation(),
-  f: state => state.lookAtFound(),
+  f: state => state.zoomToMatches(),
   z: state => {
-    if (state.selected !== undefined) state.lookAtItem(state.selected)
+    if (state.selected !== undefined) state.zoomToItem(state.selected)
   },
   d: (_, __, header) => header.toggleDensity(),
   '/': (_, __, header) => header.focusSearch(),
@@ -138,7 +138,7 @@ const KEY_ACTIONS: Readonly<Record<string, (state: PageState, chart: Chart, head
   },
 }
 
-function stepped(state: PageState, chart: Chart, by: 1 | -1): void {
+function stepSelection(state: PageState, chart: Chart, by: 1 | -1): void {
   state.step(by)
   if (state.selected !== undefined) chart.reveal(state.item(state.selected).lane)
 }

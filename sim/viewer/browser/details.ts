@@ -2,19 +2,19 @@
 
 import { KINDS } from '../kinds.ts'
 import { shortIds } from '../model/entries.ts'
-import { durationText, instantText } from '../model/instants.ts'
+import { durationText, formatVirtualTime } from '../model/instants.ts'
 import type { Detail, Item } from '../recording.ts'
-import { button, byId, made } from './dom.ts'
+import { button, byId, createElement } from './dom.ts'
 import type { PageState } from './page-state.ts'
 
 export class Details {
   readonly #state: PageState
-  readonly #place = byId('details', HTMLElement)
+  readonly #container = byId('details', HTMLElement)
   #shown: number | undefined | null = null
 
   constructor(state: PageState) {
     this.#state = state
-    state.show(() => this.draw())
+    state.subscribe(() => this.draw())
   }
 
   draw(): void {
@@ -24,12 +24,12 @@ export class Details {
     if (selected === undefined) {
       const hint =
         'Click on something to see all of it, and the whole story of its task or range. n and p walk through what was found.'
-      this.#place.replaceChildren(made('p', '', hint))
+      this.#container.replaceChildren(createElement('p', '', hint))
       return
     }
     const item = this.#state.item(selected)
-    this.#place.replaceChildren(
-      made('h2', '', item.text),
+    this.#container.replaceChildren(
+      createElement('h2', '', item.text),
       this.#buttons(selected, item),
       listOf([...this.#facts(item), ...(item.details ?? [])]),
     )
@@ -37,15 +37,16 @@ export class Details {
 
   #buttons(index: number, { task, range, lane, others = [] }: Item): HTMLElement {
     const state = this.#state
-    const buttons = made('div', 'buttons')
+    const buttons = createElement('div', 'buttons')
     if (task !== undefined)
-      buttons.append(button(`Story of ${shortened(task)}`, () => state.story(`task:${task}`)))
-    if (range !== undefined) buttons.append(button(`Range ${range}`, () => state.story(`range:${range}`)))
+      buttons.append(button(`Story of ${shortened(task)}`, () => state.searchAndZoom(`task:${task}`)))
+    if (range !== undefined)
+      buttons.append(button(`Range ${range}`, () => state.searchAndZoom(`range:${range}`)))
     for (const each of [lane, ...others].slice(0, 6)) {
       const name = state.recording.lanes[each]?.name ?? ''
       buttons.append(button(name, () => state.search(name.replace(' ', '-'))))
     }
-    buttons.append(button('Zoom to it', () => state.lookAtItem(index)))
+    buttons.append(button('Zoom to it', () => state.zoomToItem(index)))
     buttons.append(
       button('Previous', () => state.step(-1)),
       button('Next', () => state.step(1)),
@@ -59,11 +60,11 @@ export class Details {
     const facts: Detail[] = [
       ['kind', KINDS[kind].title],
       ['where', recording.lanes[lane]?.title ?? ''],
-      ['at', `${instantText(from)}, ${new Date(from + recording.wallOffset).toISOString()}`],
+      ['at', `${formatVirtualTime(from)}, ${new Date(from + recording.wallOffset).toISOString()}`],
     ]
     if (to !== undefined)
       facts.push(
-        ['until', Number.isFinite(to) ? instantText(to) : 'the end'],
+        ['until', Number.isFinite(to) ? formatVirtualTime(to) : 'the end'],
         ['for', durationText(to - from)],
       )
     if (task !== undefined) facts.push(['task', task])
@@ -74,7 +75,11 @@ export class Details {
 }
 
 function listOf(details: readonly Detail[]): HTMLElement {
-  return made('dl', '', ...details.flatMap(([name, value]) => [made('dt', '', name), made('dd', '', value)]))
+  return createElement(
+    'dl',
+    '',
+    ...details.flatMap(([name, value]) => [createElement('dt', '', name), createElement('dd', '', value)]),
+  )
 }
 
 function shortened(text: string): string {

@@ -6,7 +6,7 @@ export function byId<T extends HTMLElement>(id: string, type: new () => T): T {
   return found
 }
 
-export function made<K extends keyof HTMLElementTagNameMap>(
+export function createElement<K extends keyof HTMLElementTagNameMap>(
   tag: K,
   className = '',
   ...children: readonly (Node | string)[]
@@ -18,7 +18,7 @@ export function made<K extends keyof HTMLElementTagNameMap>(
 }
 
 export function button(text: string, clicked: () => void, className = ''): HTMLButtonElement {
-  const element = made('button', className, text)
+  const element = createElement('button', className, text)
   element.type = 'button'
   element.addEventListener('click', clicked)
   return element
@@ -36,21 +36,21 @@ export function colourOf(tone: string): string {
   return colour
 }
 
-export function onOtherColours(changed: () => void): void {
+export function onColourSchemeChange(changed: () => void): void {
   matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => {
     colours.clear()
     changed()
   })
 }
 
-export interface Sheet {
+export interface DrawingSurface {
   readonly context: CanvasRenderingContext2D
   readonly width: number
   readonly height: number
 }
 
 /** Resizes and clears a canvas, and scales it for the device's pixel ratio. */
-export function sheetOf(canvas: HTMLCanvasElement, width: number, height: number): Sheet {
+export function prepareCanvas(canvas: HTMLCanvasElement, width: number, height: number): DrawingSurface {
   const ratio = window.devicePixelRatio || 1
   const [wide, high] = [Math.max(1, Math.round(width * ratio)), Math.max(1, Math.round(height * ratio))]
   if (canvas.width !== wide || canvas.height !== high) {

@@ -2,7 +2,7 @@
 
 import { KINDS } from '../kinds.ts'
 import { type Entry, entriesIn, entryText, shortIds } from '../model/entries.ts'
-import { byId, colourOf, made } from './dom.ts'
+import { byId, colourOf, createElement } from './dom.ts'
 import type { PageState } from './page-state.ts'
 
 const ROW_PX = 20
@@ -14,13 +14,13 @@ export class EventList {
   readonly #spacer = byId('events-spacer', HTMLElement)
   readonly #rows = byId('events-rows', HTMLElement)
   #first = 0
-  #behind = 0
+  #endIndex = 0
   #key = ''
   #revealed: number | undefined
 
   constructor(state: PageState) {
     this.#state = state
-    this.#scroll.addEventListener('scroll', () => this.#fill())
+    this.#scroll.addEventListener('scroll', () => this.#renderRows())
     new ResizeObserver(() => state.changed()).observe(this.#scroll)
     this.#rows.addEventListener('click', event => {
       const index = indexOf(event)
@@ -30,27 +30,27 @@ export class EventList {
     })
     this.#rows.addEventListener('dblclick', event => {
       const index = indexOf(event)
-      if (index !== undefined) state.lookAtItem(index)
+      if (index !== undefined) state.zoomToItem(index)
     })
     this.#rows.addEventListener('pointerover', event => state.hover(indexOf(event), undefined))
     this.#rows.addEventListener('pointerleave', () => state.hover(undefined, undefined))
-    state.show(() => this.draw())
+    state.subscribe(() => this.draw())
   }
 
   draw(): void {
     const { found, span, query, hidden, withAround } = this.#state
-    const [first, behind] = entriesIn(found, span)
-    const key = `${first} ${behind} ${found.length} ${query} ${withAround} ${hidden.size}`
+    const [first, endIndex] = entriesIn(found, span)
+    const key = `${first} ${endIndex} ${found.length} ${query} ${withAround} ${hidden.size}`
     if (key !== this.#key) {
       this.#key = key
       this.#first = first
-      this.#behind = behind
-      this.#spacer.style.height = `${(behind - first) * ROW_PX}px`
-      const all = behind - first === found.length ? '' : ` of ${found.length.toLocaleString('en')}`
-      this.#head.textContent = `${(behind - first).toLocaleString('en')}${all} events in what is shown`
+      this.#endIndex = endIndex
+      this.#spacer.style.height = `${(endIndex - first) * ROW_PX}px`
+      const all = endIndex - first === found.length ? '' : ` of ${found.length.toLocaleString('en')}`
+      this.#head.textContent = `${(endIndex - first).toLocaleString('en')}${all} events in what is shown`
     }
     this.#reveal()
-    this.#fill()
+    this.#renderRows()
   }
 
   /** Scrolls to a newly selected item. */
@@ -60,16 +60,16 @@ export class EventList {
     this.#revealed = selected
     if (selected === undefined) return
     const place = found.findIndex(({ item }) => item === selected) - this.#first
-    if (place < 0 || place >= this.#behind - this.#first) return
+    if (place < 0 || place >= this.#endIndex - this.#first) return
     const { clientHeight, scrollTop } = this.#scroll
     const y = place * ROW_PX
     if (y < scrollTop || y > scrollTop + clientHeight - ROW_PX) this.#scroll.scrollTop = y - clientHeight / 2
   }
 
-  #fill(): void {
+  #renderRows(): void {
     const { scrollTop, clientHeight } = this.#scroll
     const from = this.#first + Math.max(0, Math.floor(scrollTop / ROW_PX) - 3)
-    const to = Math.min(this.#behind, from + Math.ceil(clientHeight / ROW_PX) + 6)
+    const to = Math.min(this.#endIndex, from + Math.ceil(clientHeight / ROW_PX) + 6)
     const rows = this.#state.found
       .slice(from, to)
       .map((entry, at) => this.#row(entry, (from - this.#first + at) * ROW_PX))
@@ -80,16 +80,16 @@ export class EventList {
     const { item: index, at, isEnd } = entry
     const state = this.#state
     const item = state.item(index)
-    const mark = made('i', isEnd ? 'end' : '')
+    const mark = createElement('i', isEnd ? 'end' : '')
     mark.style.background = colourOf(KINDS[item.kind].tone)
     const text = entryText(entry, item)
-    const row = made(
+    const row = createElement(
       'div',
       'event',
-      made('span', 'at', (at / 1000).toFixed(3)),
+      createElement('span', 'at', (at / 1000).toFixed(3)),
       mark,
-      made('span', 'lane', state.recording.lanes[item.lane]?.name ?? ''),
-      made('span', 'what', shortIds(text)),
+      createElement('span', 'lane', state.recording.lanes[item.lane]?.name ?? ''),
+      createElement('span', 'what', shortIds(text)),
     )
     row.title = text
     row.dataset.item = String(index)

@@ -1,13 +1,13 @@
 /** The viewer's header, with the simulation's result, its violations and the toolbar. */
 
 import { KINDS } from '../kinds.ts'
-import { instantText } from '../model/instants.ts'
+import { formatVirtualTime } from '../model/instants.ts'
 import type { Violation } from '../recording.ts'
-import { button, byId, colourOf, made } from './dom.ts'
+import { button, byId, colourOf, createElement } from './dom.ts'
 import { kindsIn, type PageState } from './page-state.ts'
 
 /** Maximum number of task IDs that the search box suggests. */
-const OFFERED_MAX = 2000
+const SUGGESTIONS_MAX = 2000
 const KEYS: readonly (readonly [keys: string, what: string])[] = [
   ['wheel', 'closer or wider, at the pointer'],
   ['Shift wheel', 'earlier or later'],
@@ -37,24 +37,24 @@ export class Header {
 
   constructor(state: PageState) {
     this.#state = state
-    this.#tellRun()
-    this.#tellViolations()
-    this.#offerNames()
+    this.#renderSummary()
+    this.#renderViolations()
+    this.#fillSuggestions()
     this.#fillLegend()
     this.#search.addEventListener('input', () => state.search(this.#search.value))
     this.#search.addEventListener('keydown', event => {
-      if (event.key === 'Enter') state.lookAtFound()
+      if (event.key === 'Enter') state.zoomToMatches()
     })
     this.#around.addEventListener('change', () => state.search(state.query, this.#around.checked))
     const clicked = (id: string, what: () => void): void =>
       byId(id, HTMLButtonElement).addEventListener('click', what)
     clicked('closer', () => state.zoom(0.5))
     clicked('wider', () => state.zoom(2))
-    clicked('whole', () => state.look(state.bounds))
+    clicked('whole', () => state.setSpan(state.bounds))
     clicked('density', () => this.toggleDensity())
     clicked('legend-button', () => toggle('legend'))
     clicked('help-button', () => toggle('help'))
-    state.show(() => this.draw())
+    state.subscribe(() => this.draw())
   }
 
   draw(): void {
@@ -79,53 +79,68 @@ export class Header {
     this.#state.changed()
   }
 
-  #tellRun(): void {
+  #renderSummary(): void {
     const { violations, facts } = this.#state.data
     const verdict = byId('verdict', HTMLElement)
     verdict.textContent = violations.length === 0 ? 'passed' : 'FAILED'
     verdict.classList.toggle('failed', violations.length > 0)
     byId('facts', HTMLElement).append(
-      ...facts.map(([name, value]) => made('span', '', `${name} `, made('code', '', value))),
+      ...facts.map(([name, value]) =>
+        createElement('span', '', `${name} `, createElement('code', '', value)),
+      ),
     )
   }
 
-  #tellViolations(): void {
+  #renderViolations(): void {
     const place = byId('violations', HTMLElement)
     for (const violation of this.#state.data.violations) {
       const { checker, text, more, from, to } = violation
-      const words = made('span', 'words', checker === '' ? '' : made('b', '', `${checker}: `), text)
+      const words = createElement(
+        'span',
+        'words',
+        checker === '' ? '' : createElement('b', '', `${checker}: `),
+        text,
+      )
       words.tabIndex = 0
       words.title = 'Show it'
-      words.addEventListener('click', () => this.#state.lookAtViolation(violation))
+      words.addEventListener('click', () => this.#state.zoomToViolation(violation))
       words.addEventListener('keydown', event => {
-        if (event.key === 'Enter') this.#state.lookAtViolation(violation)
+        if (event.key === 'Enter') this.#state.zoomToViolation(violation)
       })
-      const when = from === to ? instantText(from) : `${instantText(from)} to ${instantText(to)}`
-      const card = made(
+      const when =
+        from === to ? formatVirtualTime(from) : `${formatVirtualTime(from)} to ${formatVirtualTime(to)}`
+      const card = createElement(
         'div',
         'violation',
         words,
         button(`show ${when}`, () => words.click(), 'link'),
       )
       if (more !== '')
-        card.append(made('details', '', made('summary', '', 'all its words'), made('pre', '', more)))
+        card.append(
+          createElement(
+            'details',
+            '',
+            createElement('summary', '', 'all its words'),
+            createElement('pre', '', more),
+          ),
+        )
       this.#cards.push({ violation, card })
       place.append(card)
     }
   }
 
-  #offerNames(): void {
+  #fillSuggestions(): void {
     const { lanes, items, ranges } = this.#state.recording
     const tasks = new Set(items.flatMap(({ task }) => (task === undefined ? [] : [`task:${task}`])))
     const names = [
       ...lanes.map(({ name }) => name.replace(' ', '-')),
       ...Array.from({ length: ranges }, (_, range) => `range:${range}`),
       ...kindsIn(this.#state.recording).map(kind => `kind:${kind}`),
-      ...[...tasks].slice(0, OFFERED_MAX),
+      ...[...tasks].slice(0, SUGGESTIONS_MAX),
     ]
     byId('names', HTMLDataListElement).append(
       ...names.map(name => {
-        const option = made('option')
+        const option = createElement('option')
         option.value = name
         return option
       }),
@@ -137,17 +152,17 @@ export class Header {
     const counts = new Map<string, number>()
     for (const { kind } of this.#state.recording.items) counts.set(kind, (counts.get(kind) ?? 0) + 1)
     for (const kind of kindsIn(this.#state.recording)) {
-      const box = made('input')
+      const box = createElement('input')
       box.type = 'checkbox'
       box.checked = true
       box.addEventListener('change', () => this.#state.toggle(kind))
-      const colour = made('i')
+      const colour = createElement('i')
       colour.style.background = colourOf(KINDS[kind].tone)
-      const count = made('span', '', `${counts.get(kind)?.toLocaleString('en')}`)
-      place.append(made('label', '', box, colour, KINDS[kind].title, count))
+      const count = createElement('span', '', `${counts.get(kind)?.toLocaleString('en')}`)
+      place.append(createElement('label', '', box, colour, KINDS[kind].title, count))
     }
     byId('help', HTMLElement).append(
-      ...KEYS.map(([keys, what]) => made('div', '', made('kbd', '', keys), ` ${what}`)),
+      ...KEYS.map(([keys, what]) => createElement('div', '', createElement('kbd', '', keys), ` ${what}`)),
     )
   }
 }

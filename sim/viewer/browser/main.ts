@@ -3,12 +3,12 @@
  * is stored in the URL fragment, so that it can be shared.
  */
 
-import { instantText } from '../model/instants.ts'
+import { formatVirtualTime } from '../model/instants.ts'
 import type { PageData } from '../recording.ts'
 import { Chart } from './chart.ts'
 import { controls } from './controls.ts'
 import { Details } from './details.ts'
-import { byId, onOtherColours } from './dom.ts'
+import { byId, onColourSchemeChange } from './dom.ts'
 import { EventList } from './events.ts'
 import { Header } from './header.ts'
 import { Overview } from './overview.ts'
@@ -23,42 +23,42 @@ function open(): void {
   new Details(state)
   new EventList(state)
   controls(state, chart, header)
-  onOtherColours(() => state.changed())
+  onColourSchemeChange(() => state.changed())
   const [violation] = data.violations
-  if (violation !== undefined) state.lookAtViolation(violation)
-  followAddress(state)
-  state.show(() => writeAddress(state))
+  if (violation !== undefined) state.zoomToViolation(violation)
+  restoreFromUrl(state)
+  state.subscribe(() => saveToUrl(state))
   document.documentElement.dataset.ready = `${data.recording.items.length} items`
   state.changed()
 }
 
 /** Restores the view from a fragment such as `#from=61.2&to=64&q=task:task-3&item=17`. Times are in seconds. */
-function followAddress(state: PageState): void {
-  const asked = new URLSearchParams(location.hash.slice(1))
-  const [query, from, to, item] = ['q', 'from', 'to', 'item'].map(name => asked.get(name))
+function restoreFromUrl(state: PageState): void {
+  const params = new URLSearchParams(location.hash.slice(1))
+  const [query, from, to, item] = ['q', 'from', 'to', 'item'].map(name => params.get(name))
   if (query !== null && query !== undefined) state.search(query)
-  if (from && to) state.look({ from: Number(from) * 1000, to: Number(to) * 1000 })
+  if (from && to) state.setSpan({ from: Number(from) * 1000, to: Number(to) * 1000 })
   if (item && Number(item) < state.recording.items.length) state.select(Number(item))
 }
 
-function writeAddress(state: PageState): void {
+function saveToUrl(state: PageState): void {
   const { span, query, selected } = state
-  const told = new URLSearchParams({ from: secondsOf(span.from), to: secondsOf(span.to), q: query })
-  if (selected !== undefined) told.set('item', String(selected))
-  const hash = `#${told}`
-  if (location.hash !== hash) waitToWrite(hash)
+  const params = new URLSearchParams({ from: secondsOf(span.from), to: secondsOf(span.to), q: query })
+  if (selected !== undefined) params.set('item', String(selected))
+  const hash = `#${params}`
+  if (location.hash !== hash) scheduleUrlUpdate(hash)
 }
 
-let written: number | undefined
+let urlUpdateTimer: number | undefined
 
 /** Debounces URL updates, because browsers rate-limit them. */
-function waitToWrite(hash: string): void {
-  clearTimeout(written)
-  written = setTimeout(() => history.replaceState(null, '', hash), 300)
+function scheduleUrlUpdate(hash: string): void {
+  clearTimeout(urlUpdateTimer)
+  urlUpdateTimer = setTimeout(() => history.replaceState(null, '', hash), 300)
 }
 
 function secondsOf(ms: number): string {
-  return instantText(ms).replace(' s', '')
+  return formatVirtualTime(ms).replace(' s', '')
 }
 
 open()

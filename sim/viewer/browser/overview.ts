@@ -4,7 +4,7 @@ import { within } from '../../../dashboard/span.ts'
 import { KINDS } from '../kinds.ts'
 import { endOf } from '../model/rows.ts'
 import { GUTTER_PX } from './chart.ts'
-import { byId, colourOf, type Sheet, sheetOf } from './dom.ts'
+import { byId, colourOf, type DrawingSurface, prepareCanvas } from './dom.ts'
 import type { PageState } from './page-state.ts'
 
 const FAULTS_PX = 12
@@ -17,7 +17,7 @@ export class Overview {
 
   constructor(state: PageState) {
     this.#state = state
-    state.show(() => this.draw())
+    state.subscribe(() => this.draw())
     new ResizeObserver(() => state.changed()).observe(this.#canvas)
     this.#canvas.addEventListener('pointerdown', event => {
       this.#canvas.setPointerCapture(event.pointerId)
@@ -30,7 +30,7 @@ export class Overview {
 
   draw(): void {
     const { bounds, span, data, violation: shown } = this.#state
-    const sheet = sheetOf(this.#canvas, this.#canvas.clientWidth, this.#canvas.clientHeight)
+    const sheet = prepareCanvas(this.#canvas, this.#canvas.clientWidth, this.#canvas.clientHeight)
     const { context, width, height } = sheet
     context.fillStyle = colourOf('panel')
     context.fillRect(0, 0, width, height)
@@ -61,7 +61,7 @@ export class Overview {
     context.fillText('whole run', 9, height / 2, GUTTER_PX - 12)
   }
 
-  #paintCounts({ context, width, height }: Sheet): void {
+  #paintCounts({ context, width, height }: DrawingSurface): void {
     const columns = this.#countsFor(Math.ceil((width - GUTTER_PX) / COLUMN))
     const most = columns.reduce((max, each) => Math.max(max, each), 1)
     context.fillStyle = colourOf('quiet')
@@ -111,6 +111,6 @@ export class Overview {
     const share = (offsetX - GUTTER_PX) / (this.#canvas.clientWidth - GUTTER_PX)
     const at = bounds.from + share * (bounds.to - bounds.from)
     const half = (span.to - span.from) / 2
-    this.#state.look(within({ from: at - half, to: at + half }, bounds))
+    this.#state.setSpan(within({ from: at - half, to: at + half }, bounds))
   }
 }

@@ -2,11 +2,11 @@
 
 import { padded, panned, type Span, within, zoomed } from '../../../dashboard/span.ts'
 import { KINDS, type Kind } from '../kinds.ts'
-import { type Entry, entriesOf, foundOf } from '../model/entries.ts'
+import { type Entry, entriesOf, matchingEntries } from '../model/entries.ts'
 import type { Density } from '../model/layout.ts'
 import { type Rank, ranksOf, termsOf } from '../model/query.ts'
 import { endOf, type RowItems, rowsOf } from '../model/rows.ts'
-import { type Item, type PageData, type Recording, unpacked, type Violation } from '../recording.ts'
+import { type Item, type PageData, type Recording, unpackRecording, type Violation } from '../recording.ts'
 
 /** Recordings with more lanes than this open in the dense layout. */
 const DENSE_LANES = 9
@@ -19,7 +19,7 @@ export class PageState {
   readonly bounds: Span
   readonly #entries: readonly Entry[]
   readonly #views: (() => void)[] = []
-  #isWaiting = false
+  #isRedrawScheduled = false
   #ranks: Uint8Array
   span: Span
   query = ''
@@ -35,7 +35,7 @@ export class PageState {
 
   constructor(data: PageData) {
     this.data = data
-    this.recording = unpacked(data.recording)
+    this.recording = unpackRecording(data.recording)
     this.rows = rowsOf(this.recording)
     this.#entries = entriesOf(this.recording)
     const { from, to } = this.recording
@@ -48,15 +48,15 @@ export class PageState {
   }
 
   /** Registers a callback that redraws a view after a change, at most once per animation frame. */
-  show(view: () => void): void {
+  subscribe(view: () => void): void {
     this.#views.push(view)
   }
 
   changed(): void {
-    if (this.#isWaiting) return
-    this.#isWaiting = true
+    if (this.#isRedrawScheduled) return
+    this.#isRedrawScheduled = true
     requestAnimationFrame(() => {
-      this.#isWaiting = false
+      this.#isRedrawScheduled = false
       for (const view of this.#views) view()
     })
   }
@@ -92,14 +92,14 @@ export class PageState {
   // --- time
 
   zoom(factor: number, at = (this.span.from + this.span.to) / 2): void {
-    this.look(zoomed(this.span, this.bounds, at, factor))
+    this.setSpan(zoomed(this.span, this.bounds, at, factor))
   }
 
   pan(share: number): void {
-    this.look(panned(this.span, this.bounds, share * (this.span.to - this.span.from)))
+    this.setSpan(panned(this.span, this.bounds, share * (this.span.to - this.span.from)))
   }
 
-  look(span: Span): void {
+  setSpan(span: Span): void {
     this.span = within(span, this.bounds)
     this.changed()
   }
@@ -119,21 +119,21 @@ export class PageState {
   }
 
   /** Zooms to fit all search matches. */
-  lookAtFound(): void {
+  zoomToMatches(): void {
     const own = this.found.filter(({ item }) => this.rankOf(item) === 2)
     const [first, last] = [own[0], own.at(-1)]
     if (first === undefined || last === undefined) return
-    this.look(padded({ from: first.at, to: last.at }, this.bounds, 0.08, 1000))
+    this.setSpan(padded({ from: first.at, to: last.at }, this.bounds, 0.08, 1000))
   }
 
   /** Searches for a task, range or lane, and zooms to fit its events. */
-  story(query: string): void {
+  searchAndZoom(query: string): void {
     this.search(query)
-    this.lookAtFound()
+    this.zoomToMatches()
   }
 
   #find(): void {
-    this.found = foundOf(this.#entries, this.#ranks).filter(({ item }) => this.isShown(item))
+    this.found = matchingEntries(this.#entries, this.#ranks).filter(({ item }) => this.isShown(item))
     this.changed()
   }
 
@@ -152,10 +152,10 @@ export class PageState {
     this.changed()
   }
 
-  lookAtItem(index: number): void {
+  zoomToItem(index: number): void {
     const item = this.item(index)
     const to = Math.min(endOf(item), this.bounds.to)
-    this.look(padded({ from: item.from, to }, this.bounds, 0.4, 200))
+    this.setSpan(padded({ from: item.from, to }, this.bounds, 0.4, 200))
   }
 
   /** Selects the next or previous search match. */
@@ -180,7 +180,7 @@ export class PageState {
   // --- violations
 
   /** Zooms to a violation, and searches for the affected task, range or node. */
-  lookAtViolation(violation: Violation): void {
+  zoomToViolation(violation: Violation): void {
     this.violation = violation
     const { task, ranges, lanes, from, to } = violation
     const [lane, range] = [lanes[0], ranges[0]]
@@ -188,14 +188,14 @@ export class PageState {
     else if (range !== undefined) this.search(`range:${range}`)
     else if (lane !== undefined) this.search(this.recording.lanes[lane]?.name.replace(' ', '-') ?? '')
     else this.search('')
-    this.look(padded({ from, to }, this.bounds, 0.3, AROUND_VIOLATION_MS_MIN))
+    this.setSpan(padded({ from, to }, this.bounds, 0.3, AROUND_VIOLATION_MS_MIN))
   }
 
   nextViolation(): void {
     const { violations } = this.data
     const now = this.violation === undefined ? -1 : violations.indexOf(this.violation)
     const next = violations[(now + 1) % violations.length]
-    if (next !== undefined) this.lookAtViolation(next)
+    if (next !== undefined) this.zoomToViolation(next)
   }
 }
 

@@ -3,11 +3,11 @@
 import { KINDS } from '../kinds.ts'
 import type { PlacedRow } from '../model/layout.ts'
 import { columnsOf, type Mark, marksOf } from '../model/marks.ts'
-import { seenIn } from '../model/rows.ts'
+import { visibleIndexRange } from '../model/rows.ts'
 import { colourOf } from './dom.ts'
 import type { PageState } from './page-state.ts'
 
-export interface Brush {
+export interface PaintContext {
   readonly context: CanvasRenderingContext2D
   readonly state: PageState
   /** The x coordinate at which the visible time span starts. */
@@ -17,16 +17,16 @@ export interface Brush {
   readonly top: number
 }
 
-const DIM = 0.13
-const AROUND = 0.75
+const DIMMED_ALPHA = 0.13
+const CONTEXT_ALPHA = 0.75
 const COLUMN_PX = 3
 const LABEL_PX_MIN = 34
 /** Minimum height of a strip that matches the search. */
 const STRIP_PX_FOUND = 3
 /** Above this many items per pixel, runs are drawn as a histogram. */
-const CROWDED = 0.5
+const HISTOGRAM_THRESHOLD = 0.5
 
-export function paintRow(brush: Brush, row: PlacedRow): void {
+export function paintRow(brush: PaintContext, row: PlacedRow): void {
   const { row: name } = row.items
   if (name === 'runs' && isCrowded(brush, row)) return paintColumns(brush, row)
   const { state, width } = brush
@@ -39,13 +39,13 @@ export function paintRow(brush: Brush, row: PlacedRow): void {
   for (const mark of marks) if (isFound(mark)) paintMark(brush, row, mark)
 }
 
-function isCrowded({ state, width }: Brush, row: PlacedRow): boolean {
+function isCrowded({ state, width }: PaintContext, row: PlacedRow): boolean {
   if (state.isSearching) return false
-  const [first, behind] = seenIn(row.items, state.recording.items, state.span)
-  return behind - first > width * CROWDED
+  const [first, endIndex] = visibleIndexRange(row.items, state.recording.items, state.span)
+  return endIndex - first > width * HISTOGRAM_THRESHOLD
 }
 
-function paintMark(brush: Brush, row: PlacedRow, { x, width, track, item: index }: Mark): void {
+function paintMark(brush: PaintContext, row: PlacedRow, { x, width, track, item: index }: Mark): void {
   const { context, state, left, top } = brush
   if (!state.isShown(index)) return
   const item = state.item(index)
@@ -73,14 +73,14 @@ function paintMark(brush: Brush, row: PlacedRow, { x, width, track, item: index 
 }
 
 /** Returns an item's opacity. During a search, matches are opaque, their context is lighter, and the rest is faint. */
-function alphaOf({ state }: Brush, index: number): number {
+function alphaOf({ state }: PaintContext, index: number): number {
   const item = state.item(index)
   if (!state.isSearching) return KINDS[item.kind].isStrip === true ? 0.85 : 1
   const rank = state.rankOf(index)
   if (rank === 2) return 1
   const isGround = ['state', 'view', 'phases'].includes(KINDS[item.kind].row)
-  if (rank === 1) return AROUND
-  return isGround ? 0.45 : DIM
+  if (rank === 1) return CONTEXT_ALPHA
+  return isGround ? 0.45 : DIMMED_ALPHA
 }
 
 function paintPoint(
@@ -105,7 +105,7 @@ function paintPoint(
   context.fill()
 }
 
-function paintOpenEnd({ context, left }: Brush, x: number, y: number, height: number): void {
+function paintOpenEnd({ context, left }: PaintContext, x: number, y: number, height: number): void {
   context.beginPath()
   context.moveTo(left + x, y)
   context.lineTo(left + x + height / 2, y + height / 2)
@@ -114,7 +114,7 @@ function paintOpenEnd({ context, left }: Brush, x: number, y: number, height: nu
 }
 
 function paintLabel(
-  { context, left, width: all }: Brush,
+  { context, left, width: all }: PaintContext,
   text: string,
   x: number,
   width: number,
@@ -157,7 +157,7 @@ function viewColour(text: string): string {
 }
 
 /** Paints a stacked histogram of item start times, grouped by colour. */
-function paintColumns(brush: Brush, row: PlacedRow): void {
+function paintColumns(brush: PaintContext, row: PlacedRow): void {
   const { context, state, left, width, top } = brush
   const columns = columnsOf(row.items, state.recording.items, state.span, width, COLUMN_PX, item =>
     state.isShown(item),

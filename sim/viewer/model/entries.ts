@@ -3,7 +3,7 @@
 import type { Span } from '../../../dashboard/span.ts'
 import { KINDS } from '../kinds.ts'
 import type { Item, Recording } from '../recording.ts'
-import { lowest } from './rows.ts'
+import { firstIndexWhere } from './rows.ts'
 
 export interface Entry {
   readonly at: number
@@ -24,14 +24,14 @@ export function entriesOf({ items }: Recording): Entry[] {
 }
 
 /** The entries that the search found, with their context. */
-export function foundOf(entries: readonly Entry[], ranks: Uint8Array): Entry[] {
+export function matchingEntries(entries: readonly Entry[], ranks: Uint8Array): Entry[] {
   return entries.filter(({ item }) => ranks[item] !== 0)
 }
 
 /** The range of entries in the span: [first, last + 1). */
 export function entriesIn(entries: readonly Entry[], { from, to }: Span): [number, number] {
-  const first = lowest(entries.length, at => (entries[at] as Entry).at >= from)
-  return [first, lowest(entries.length, at => (entries[at] as Entry).at > to)]
+  const first = firstIndexWhere(entries.length, at => (entries[at] as Entry).at >= from)
+  return [first, firstIndexWhere(entries.length, at => (entries[at] as Entry).at > to)]
 }
 
 export function entryText({ isEnd }: Entry, { kind, text, to }: Item): string {

@@ -15,7 +15,7 @@ export function runTicks(span: Span, widthPx: number): Tick[] {
 }
 
 /** Formats a time as it appears in checker messages. */
-export function instantText(ms: number): string {
+export function formatVirtualTime(ms: number): string {
   return `${(ms / 1000).toFixed(3)} s`
 }
 

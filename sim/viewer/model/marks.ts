@@ -6,7 +6,7 @@
 import type { Span } from '../../../dashboard/span.ts'
 import { KINDS } from '../kinds.ts'
 import type { Item } from '../recording.ts'
-import { endOf, type RowItems, seenIn } from './rows.ts'
+import { endOf, type RowItems, visibleIndexRange } from './rows.ts'
 
 export interface Mark {
   /** Pixels from the left of the span. */
@@ -35,10 +35,10 @@ export function marksOf(
   rank: (item: number) => number,
 ): Mark[] {
   const scale = widthPx / (span.to - span.from)
-  const [first, behind] = seenIn(row, items, span)
+  const [first, endIndex] = visibleIndexRange(row, items, span)
   const open: (OpenMark | undefined)[] = []
   const marks: Mark[] = []
-  for (let at = first; at < behind; at++) {
+  for (let at = first; at < endIndex; at++) {
     const index = row.items[at] as number
     const item = items[index] as Item
     if (endOf(item) < span.from) continue
@@ -79,9 +79,9 @@ export function columnsOf(
   isShown: (item: number) => boolean,
 ): Column[] {
   const scale = widthPx / (span.to - span.from)
-  const [first, behind] = seenIn(row, items, span)
+  const [first, endIndex] = visibleIndexRange(row, items, span)
   const columns = new Map<number, Map<string, number>>()
-  for (let at = first; at < behind; at++) {
+  for (let at = first; at < endIndex; at++) {
     const index = row.items[at] as number
     const { from, kind } = items[index] as Item
     if (from < span.from || !isShown(index)) continue

@@ -19,7 +19,7 @@ type Term =
 export type Rank = 0 | 1 | 2
 
 /** Context includes events up to this long before and after the matches. */
-const AROUND_MS = 5000
+const CONTEXT_WINDOW_MS = 5000
 
 export function termsOf(query: string, { lanes, items }: Recording): Term[] {
   const tasks = new Set(items.map(({ task }) => task))
@@ -37,14 +37,15 @@ export function termsOf(query: string, { lanes, items }: Recording): Term[] {
 }
 
 /** The rank of each item. */
-export function ranksOf(terms: readonly Term[], { items }: Recording, withAround: boolean): Uint8Array {
+export function ranksOf(terms: readonly Term[], { items }: Recording, withContext: boolean): Uint8Array {
   const ranks = new Uint8Array(items.length)
-  for (const [index, item] of items.entries()) ranks[index] = terms.every(term => holds(term, item)) ? 2 : 0
-  if (withAround) addAround(terms, items, ranks)
+  for (const [index, item] of items.entries())
+    ranks[index] = terms.every(term => matchesTerm(term, item)) ? 2 : 0
+  if (withContext) markContext(terms, items, ranks)
   return ranks
 }
 
-function holds(term: Term, item: Item): boolean {
+function matchesTerm(term: Term, item: Item): boolean {
   if (term.of === 'task') return item.task === term.task
   if (term.of === 'range') return item.range === term.range
   if (term.of === 'lane') return item.lane === term.lane || item.others?.includes(term.lane) === true
@@ -52,7 +53,7 @@ function holds(term: Term, item: Item): boolean {
   return item.text.toLowerCase().includes(term.text) || item.task?.toLowerCase().includes(term.text) === true
 }
 
-function addAround(terms: readonly Term[], items: readonly Item[], ranks: Uint8Array): void {
+function markContext(terms: readonly Term[], items: readonly Item[], ranks: Uint8Array): void {
   const task = terms.find(term => term.of === 'task')?.task
   if (task === undefined && !terms.some(({ of }) => of === 'range')) return
   const ranges = new Set<number | undefined>()
@@ -60,8 +61,8 @@ function addAround(terms: readonly Term[], items: readonly Item[], ranks: Uint8A
   for (const [index, item] of items.entries()) {
     if (ranks[index] !== 2) continue
     if (item.range !== undefined) ranges.add(item.range)
-    from = Math.min(from, item.from - AROUND_MS)
-    to = Math.max(to, endOf(item) + AROUND_MS)
+    from = Math.min(from, item.from - CONTEXT_WINDOW_MS)
+    to = Math.max(to, endOf(item) + CONTEXT_WINDOW_MS)
   }
   const lanes = new Set(terms.flatMap(term => (term.of === 'lane' ? [term.lane] : [])))
   for (const [index, item] of items.entries()) {
@@ -70,7 +71,8 @@ function addAround(terms: readonly Term[], items: readonly Item[], ranks: Uint8A
     const isHere = lanes.size === 0 || lanes.has(item.lane) || item.others?.some(each => lanes.has(each))
     const isOwnership = isStrip === true || item.kind === 'takeover'
     if (isContext === true ? isHere : isOwnership && ranges.has(item.range)) ranks[index] = 1
-    else if (task !== undefined && item.task !== undefined && isKin(task, item.task)) ranks[index] = 1
+    else if (task !== undefined && item.task !== undefined && areTasksRelated(task, item.task))
+      ranks[index] = 1
   }
 }
 
@@ -78,10 +80,10 @@ function addAround(terms: readonly Term[], items: readonly Item[], ranks: Uint8A
  * Whether one task descends from the other. A follow-up's ID starts with its parent run's ID, as in
  * task-3@1735689600000/0, or task-3~2@1735689600000/0 in a later generation.
  */
-export function isKin(task: string, other: string): boolean {
-  return isOfRun(task, other) || isOfRun(other, task)
+export function areTasksRelated(task: string, other: string): boolean {
+  return isAncestorTask(task, other) || isAncestorTask(other, task)
 }
 
-function isOfRun(task: string, other: string): boolean {
+function isAncestorTask(task: string, other: string): boolean {
   return other.startsWith(`${task}@`) || other.startsWith(`${task}~`)
 }

@@ -3,7 +3,7 @@
  * their row.
  */
 
-import { type Span, tracksOf } from '../../../dashboard/span.ts'
+import { assignTracks, type Span } from '../../../dashboard/span.ts'
 import { KINDS, ROWS, type Row } from '../kinds.ts'
 import type { Item, Recording } from '../recording.ts'
 
@@ -52,7 +52,7 @@ function rowOf(
     own.every(index => items[index]?.range !== undefined) && (row === 'acts' || row === 'owners')
   const tracks = isStrip
     ? own.map(index => items[index]?.range ?? 0)
-    : tracksOf(own.map(index => items[index] as Item))
+    : assignTracks(own.map(index => items[index] as Item))
   let latest = Number.NEGATIVE_INFINITY
   const reach = own.map(index => {
     latest = Math.max(latest, endOf(items[index] as Item))
@@ -63,16 +63,20 @@ function rowOf(
 }
 
 /** The part of `row.items` that may be visible: [first, last + 1). */
-export function seenIn(row: RowItems, items: readonly Item[], { from, to }: Span): [number, number] {
-  const first = lowest(row.reach.length, at => (row.reach[at] as number) >= from)
-  const behind = lowest(row.items.length, at => (items[row.items[at] as number] as Item).from > to)
-  return [Math.min(first, behind), behind]
+export function visibleIndexRange(
+  row: RowItems,
+  items: readonly Item[],
+  { from, to }: Span,
+): [number, number] {
+  const first = firstIndexWhere(row.reach.length, at => (row.reach[at] as number) >= from)
+  const endIndex = firstIndexWhere(row.items.length, at => (items[row.items[at] as number] as Item).from > to)
+  return [Math.min(first, endIndex), endIndex]
 }
 
 /**
  * Binary search for the first index at which the monotonic predicate `holds` is true. Returns `count` if there is none.
  */
-export function lowest(count: number, holds: (at: number) => boolean): number {
+export function firstIndexWhere(count: number, holds: (at: number) => boolean): number {
   let [low, high] = [0, count]
   while (low < high) {
     const middle = (low + high) >> 1

@@ -14,8 +14,8 @@ interface SentMessage extends AlertMessage {
   readonly host: string
 }
 
-const LIMIT_MS = 10_000
-const COMMAND_LIMIT_MS = 60_000
+const WEBHOOK_TIMEOUT_MS = 10_000
+const COMMAND_TIMEOUT_MS = 60_000
 /**
  * Maximum length of the alert text. Error messages can be huge, and Linux limits an environment variable to 128 KiB.
  */
@@ -45,10 +45,11 @@ async function post(url: string, message: SentMessage): Promise<void> {
       },
       // Chat services such as Slack display `text` and ignore the other fields. Programs should read the unescaped
       // `plain`.
-      body: JSON.stringify({ ...message, text: forChat(message.text), plain: message.text }, (_, value) =>
-        typeof value === 'string' ? redact(value) : value,
+      body: JSON.stringify(
+        { ...message, text: escapeForChat(message.text), plain: message.text },
+        (_, value) => (typeof value === 'string' ? redact(value) : value),
       ),
-      signal: AbortSignal.timeout(LIMIT_MS),
+      signal: AbortSignal.timeout(WEBHOOK_TIMEOUT_MS),
       // The operator approved this URL, but not the target of a redirect.
       redirect: 'error',
     })
@@ -76,7 +77,7 @@ function splitCredentials(url: string): { readonly target: URL; readonly authori
  * Escapes the three characters that Slack requires. Otherwise `<!channel>` would notify everyone, and `<...|...>` would
  * become a disguised link.
  */
-function forChat(text: string): string {
+function escapeForChat(text: string): string {
   return text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;')
 }
 
@@ -95,5 +96,8 @@ async function run(
     CARILLON_ALERT_LINK: link,
     CARILLON_ALERT_OVER: isOver === true ? '1' : '',
   }
-  await shellHandler({ allow })({ payload: { command, env }, signal: AbortSignal.timeout(COMMAND_LIMIT_MS) })
+  await shellHandler({ allow })({
+    payload: { command, env },
+    signal: AbortSignal.timeout(COMMAND_TIMEOUT_MS),
+  })
 }

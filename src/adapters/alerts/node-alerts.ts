@@ -15,14 +15,14 @@ interface NodeAlertsOptions {
 }
 
 /** A node's announcement of its HTTP API (see api/api-addresses.ts). */
-interface Announced {
+interface ApiAnnouncement {
   readonly urls?: readonly string[]
   /** The host name, followed by a space and other machine identifiers. */
   readonly machine?: string
 }
 
 /** How often announcements are reloaded. A membership change also triggers a reload. */
-const ASK_MS = 300_000
+const REFRESH_INTERVAL_MS = 300_000
 
 /** Evaluates alerts for the node until its engine stops. */
 export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: NodeAlertsOptions): void {
@@ -34,7 +34,7 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
   const alerts = new Alerts({
     clock,
     observed: async () => {
-      if (!engine.isCutOff) await names.learn()
+      if (!engine.isDatabaseUnreachable) await names.refresh()
       const nameOf = (each: string): string => names.of(each)
       return {
         // Await the status first, so that the remaining fields are all read at the same moment.
@@ -43,9 +43,9 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
         totals: events.totals,
         now: clock.now(),
         nameOf,
-        calendars: events.troubles !== undefined ? calendars.views : [],
+        calendars: events.failureReader !== undefined ? calendars.views : [],
         awaited: calendars.awaited,
-        isCutOff: engine.isCutOff,
+        isCutOff: engine.isDatabaseUnreachable,
         frozenUntil: freeze.latest?.until,
       }
     },
@@ -54,8 +54,8 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
     upSince: at => {
       engine.upSince = at
     },
-    changed: look => settings.nudge('alerts', look),
-    tellFailedSince: at => calls.alertHistory.tellFailedSince(at),
+    changed: look => settings.onNotification('alerts', look),
+    reportFailuresSince: at => calls.alertHistory.reportFailuresSince(at),
     succeededAt: subject => calls.alertHistory.succeededAt(subject),
     linkTo: async task => {
       const url = names.url ?? (await ownUrl?.())
@@ -66,7 +66,7 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
     change: (name, change) =>
       own.change<'change-setting'>({ method: 'change-setting', id: settingId(name), change }),
     listen: rules => {
-      events.troubles = rules
+      events.failureReader = rules
     },
     deliver,
     failed: log,
@@ -81,9 +81,9 @@ class NodeNames {
   readonly #engine: Engine
   readonly #self: string
   /** Announcements by member ID. */
-  #announced: ReadonlyMap<string, Announced> = new Map()
+  #announced: ReadonlyMap<string, ApiAnnouncement> = new Map()
   #view = ''
-  #askedAt = Number.NEGATIVE_INFINITY
+  #refreshedAt = Number.NEGATIVE_INFINITY
 
   constructor(engine: Engine, self: string) {
     this.#engine = engine
@@ -91,15 +91,15 @@ class NodeNames {
   }
 
   /** Reloads the announcements if the membership has changed or they are stale. */
-  async learn(): Promise<void> {
+  async refresh(): Promise<void> {
     const { mesh, now } = this.#engine.status
-    if (mesh === null || (mesh.view === this.#view && now - this.#askedAt < ASK_MS)) return
-    this.#askedAt = now
+    if (mesh === null || (mesh.view === this.#view && now - this.#refreshedAt < REFRESH_INTERVAL_MS)) return
+    this.#refreshedAt = now
     const request = { method: 'setting', id: settingId('http-addresses') } as const
     const answer = await this.#engine.requests.internalCalls.ask<'setting'>(request).catch(() => undefined)
     if (answer === undefined) return
     const entries = entriesOf(readSetting(answer.setting ?? '[]'))
-    this.#announced = new Map([...entries].map(([store, { value }]) => [store, value as Announced]))
+    this.#announced = new Map([...entries].map(([store, { value }]) => [store, value as ApiAnnouncement]))
     this.#view = mesh.view
   }
 

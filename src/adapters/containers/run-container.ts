@@ -11,8 +11,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { StringDecoder } from 'node:string_decoder'
 import { startExitGuard } from '../shell/exit-guard.ts'
-import { plainShell } from '../shell/process-group.ts'
-import { type ContainerSpec, commandsOf } from './runtime.ts'
+import { shellWithoutInheritedFiles } from '../shell/process-group.ts'
+import { buildContainerCommands, type ContainerSpec } from './runtime.ts'
 
 interface ContainerRun {
   /** Variables for this run, added to the handler's environment. */
@@ -27,7 +27,7 @@ interface ContainerRun {
   readonly line: (text: string) => void
 }
 
-interface ContainerEnd {
+interface ContainerExit {
   /** Null if the runtime process was killed by a signal. */
   readonly exitCode: number | null
   readonly output: string
@@ -35,20 +35,20 @@ interface ContainerEnd {
 }
 
 /** $1 is the runtime, $2 holds its arguments for removing the container, and $3 is an optional temporary folder. */
-const CLEAR = `"$1" $2
+const CLEANUP_SCRIPT = `"$1" $2
 [ -z "$3" ] || rm -rf "$3"`
 /** Unterminated stderr lines are truncated at this length to bound memory use. */
 const LINE_MAX = 8 * 1024
 
 /** Resolves after the container has been removed. Rejects if the runtime cannot be started. */
-export async function runContainer(spec: ContainerSpec, run: ContainerRun): Promise<ContainerEnd> {
+export async function runContainer(spec: ContainerSpec, run: ContainerRun): Promise<ContainerExit> {
   const { runtime } = spec
   const name = `carillon-${randomBytes(8).toString('hex')}`
-  const commands = commandsOf(spec, name, run.env, join(tmpdir(), name))
+  const commands = buildContainerCommands(spec, name, run.env, join(tmpdir(), name))
   const env = { ...process.env, ...commands.env }
   const { remove, folder } = commands
-  const endGuard = startExitGuard(CLEAR, [runtime, remove.join(' '), folder], env)
-  const { file, args } = plainShell('exec "$@"')
+  const endGuard = startExitGuard(CLEANUP_SCRIPT, [runtime, remove.join(' '), folder], env)
+  const { file, args } = shellWithoutInheritedFiles('exec "$@"')
   const child = spawn(file, [...args, file, runtime, ...commands.run], { detached: true, env, stdio: 'pipe' })
   const ended = once(child, 'close')
   const call = (words: readonly string[]): Promise<boolean> =>
@@ -59,9 +59,9 @@ export async function runContainer(spec: ContainerSpec, run: ContainerRun): Prom
     isEnding = true
     // If `terminate` fails, the container does not exist yet. Kill the runtime process before it creates the container.
     if (graceMs > 0 && (await call(commands.terminate))) {
-      const late = setTimeout(() => void call(remove).then(() => kill(child)), graceMs)
+      const killTimer = setTimeout(() => void call(remove).then(() => kill(child)), graceMs)
       await ended.catch(() => undefined)
-      clearTimeout(late)
+      clearTimeout(killTimer)
     } else {
       kill(child)
       await call(remove)
@@ -70,7 +70,7 @@ export async function runContainer(spec: ContainerSpec, run: ContainerRun): Prom
   const abort = (): void => void end(run.graceMs)
   if (run.signal.aborted) abort()
   else run.signal.addEventListener('abort', abort, { once: true })
-  const output = new Output(run.outputMaxBytes, () => void end(0))
+  const output = new BoundedOutput(run.outputMaxBytes, () => void end(0))
   child.stdout.on('data', (chunk: Buffer) => output.add(chunk))
   readLines(child, run.line)
   // Ignore EPIPE from a container that does not read its input.
@@ -92,21 +92,21 @@ function kill(child: ChildProcess): void {
   child.kill('SIGKILL')
 }
 
-class Output {
+class BoundedOutput {
   readonly #max: number
-  readonly #tooLong: () => void
+  readonly #onOverflow: () => void
   readonly #chunks: Buffer[] = []
   #bytes = 0
 
   constructor(max: number, tooLong: () => void) {
     this.#max = max
-    this.#tooLong = tooLong
+    this.#onOverflow = tooLong
   }
 
   add(chunk: Buffer): void {
     if (this.isTooLong) return
     this.#bytes += chunk.length
-    if (this.isTooLong) this.#tooLong()
+    if (this.isTooLong) this.#onOverflow()
     else this.#chunks.push(chunk)
   }
 

@@ -41,7 +41,7 @@ const LINE_BYTES_MAX = 60 * 1024
  * Builds the runtime commands for one run. `env` is added to the handler's environment. `folder` is a temporary path,
  * which is created if needed.
  */
-export function commandsOf(
+export function buildContainerCommands(
   spec: ContainerSpec,
   name: string,
   env: Readonly<Record<string, string>>,
@@ -58,9 +58,9 @@ export function commandsOf(
   // Pass the handler's variables in a file. A command line is visible to all users, and the runtime's own environment
   // affects its PATH, daemon host and registry credentials. Only values that do not fit on one line use that
   // environment.
-  const lines = Object.entries(spec.env).filter(([, value]) => isLine(value))
+  const lines = Object.entries(spec.env).filter(([, value]) => fitsEnvFileLine(value))
   const own = {
-    ...Object.fromEntries(Object.entries(spec.env).filter(([, value]) => !isLine(value))),
+    ...Object.fromEntries(Object.entries(spec.env).filter(([, value]) => !fitsEnvFileLine(value))),
     ...env,
   }
   const names = Object.keys(own).map(key => `--env=${key}`)
@@ -79,7 +79,7 @@ export function commandsOf(
   }
 }
 
-function isLine(value: string): boolean {
+function fitsEnvFileLine(value: string): boolean {
   return !/[\r\n]/.test(value) && Buffer.byteLength(value) <= LINE_BYTES_MAX
 }
 
@@ -105,7 +105,7 @@ const MIB = 1024 * 1024
 const CPU_PERIOD_US = 100_000
 const CAPABILITIES = ['CAP_AUDIT_WRITE', 'CAP_KILL', 'CAP_NET_BIND_SERVICE']
 const PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
-const TEMPORARY = ['nosuid', 'nodev', 'mode=1777']
+const TMPFS_OPTIONS = ['nosuid', 'nodev', 'mode=1777']
 
 /** Builds runc's config.json (OCI runtime specification 1.0) from the `runc spec` defaults and the handler's limits. */
 function bundleConfig(
@@ -131,8 +131,8 @@ function bundleConfig(
     mounts: [
       { destination: '/proc', type: 'proc', source: 'proc' },
       { destination: '/dev', type: 'tmpfs', source: 'tmpfs', options: ['nosuid', 'mode=755', 'size=65536k'] },
-      { destination: '/dev/shm', type: 'tmpfs', source: 'shm', options: TEMPORARY },
-      { destination: '/tmp', type: 'tmpfs', source: 'tmp', options: TEMPORARY },
+      { destination: '/dev/shm', type: 'tmpfs', source: 'shm', options: TMPFS_OPTIONS },
+      { destination: '/tmp', type: 'tmpfs', source: 'tmp', options: TMPFS_OPTIONS },
       ...(network === false
         ? [
             {

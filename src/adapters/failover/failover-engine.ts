@@ -7,16 +7,16 @@
  */
 
 import type { Engine } from '../../engine/engine.ts'
-import { isOfRuns } from '../../engine/events/event-types.ts'
+import { concernsRuns } from '../../engine/events/event-types.ts'
 import { CarillonError, isCarillonError } from '../../errors.ts'
-import { lackText } from '../../model/task/lost-changes.ts'
+import { dataLossText } from '../../model/task/lost-changes.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { ViewStore } from '../../protocols/membership/view.ts'
+import type { ViewMember } from '../../protocols/membership/view.ts'
 import { openAlerts } from '../alerts/open-alerts.ts'
 import { DATABASE, endpointText, parseAddress } from '../network/addresses.ts'
 import type { OpenDatabase } from '../stores/open-store.ts'
 import type { SystemClock } from '../system/system-clock.ts'
-import { type OpenedEngine, openEngine, startInTime } from '../threads/open-engine.ts'
+import { type OpenedEngine, openEngine, startWithStoreTimeout } from '../threads/open-engine.ts'
 import type { EngineThreadData, MeshSettings } from '../threads/thread-data.ts'
 import type { FailoverTarget, SlotEngine } from './failover.ts'
 
@@ -28,17 +28,17 @@ const STOP_MS_MAX = 15_000
  * If no instance claims the slot within this time, the scale-down counts as permanent and the member drains. A shorter
  * time would move tasks needlessly during a slow deploy.
  */
-const LEAVES_MS = 20 * 60_000
+const DRAIN_AFTER_MS = 20 * 60_000
 /** Extra delay per slot number, so that members drain one at a time. */
-const LEAVES_APART_MS = 60_000
+const DRAIN_STAGGER_MS = 60_000
 /** Delay before a drain is retried. Draining requires another node that can receive the tasks. */
-const LEAVE_AGAIN_MS = 60_000
+const DRAIN_RETRY_MS = 60_000
 
 /** The node that takes the slot. */
 interface FailoverHost {
   readonly data: EngineThreadData
   readonly open: OpenDatabase
-  readonly engine: Pick<Engine, 'tellOf' | 'wantsRuns'>
+  readonly engine: Pick<Engine, 'relayEvent' | 'wantsRuns'>
   readonly clock: SystemClock
   readonly log: (line: string) => void
 }
@@ -56,17 +56,17 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
     await open.close().catch(() => undefined)
   }
   try {
-    const mesh = meshOf(data.mesh as MeshSettings, target.member)
+    const mesh = failoverMeshSettings(data.mesh as MeshSettings, target.member)
     opened = await openEngine({ ...data, mesh, repair: false }, open, clock, true)
     opened.engine.events.subscribe({
       read: event => {
-        if (isOfRuns(event)) host.engine.tellOf(event)
+        if (concernsRuns(event)) host.engine.relayEvent(event)
       },
       get wantsRuns() {
         return host.engine.wantsRuns
       },
     })
-    await startInTime(opened.engine, data)
+    await startWithStoreTimeout(opened.engine, data)
     await open.shared?.announce(opened.network?.network.addresses ?? [])
     await openAlerts(opened.engine, clock, { commands: data.commands, log })
   } catch (error) {
@@ -76,8 +76,8 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
   }
   const { engine } = opened
   const { lack } = engine.status
-  if (lack !== undefined) log(lackText(lack))
-  leaveLater(engine, clock, LEAVES_MS + target.known.slot * LEAVES_APART_MS)
+  if (lack !== undefined) log(dataLossText(lack))
+  scheduleDrain(engine, clock, DRAIN_AFTER_MS + target.known.slot * DRAIN_STAGGER_MS)
   const ended = engine.stopped
     .then(
       () => true,
@@ -85,8 +85,8 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
       () => false,
     )
     .finally(end)
-  let tooLong: NodeJS.Timeout | undefined
-  void ended.then(() => clearTimeout(tooLong))
+  let stopTimer: NodeJS.Timeout | undefined
+  void ended.then(() => clearTimeout(stopTimer))
   // Giving up is safe. Each pending change is either in the journal for the next holder or was never acknowledged.
   const giveUp = (cause?: unknown): void =>
     engine.failed(
@@ -99,7 +99,7 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
   return {
     ended,
     stop: () => {
-      tooLong ??= setTimeout(giveUp, STOP_MS_MAX).unref()
+      stopTimer ??= setTimeout(giveUp, STOP_MS_MAX).unref()
       engine.stop(GRACE_MS).catch(giveUp)
       return ended
     },
@@ -110,7 +110,7 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
  * Keeps the member's zone and weight, so that range placement does not change. Listens on a free port, because this
  * node uses the configured one.
  */
-function meshOf(mesh: MeshSettings, { zone, weight }: ViewStore): MeshSettings {
+function failoverMeshSettings(mesh: MeshSettings, { zone, weight }: ViewMember): MeshSettings {
   const { listen = DATABASE } = mesh
   const ownPort = { listen: endpointText({ host: parseAddress(listen, 'listen').host, port: 0 }) }
   return { ...mesh, zone, weight, join: [], advertise: undefined, ...(listen === DATABASE ? {} : ownPort) }
@@ -120,11 +120,11 @@ function meshOf(mesh: MeshSettings, { zone, weight }: ViewStore): MeshSettings {
  * Drains the member after `afterMs` and then stops its engine. After a scale-down, this reduces the number of engines
  * to the number of instances.
  */
-export function leaveLater(engine: Engine, clock: Clock, afterMs: number): void {
+export function scheduleDrain(engine: Engine, clock: Clock, afterMs: number): void {
   const leave = (): void => {
     engine.mesh?.answer({ method: 'drain' }).catch((error: unknown) => {
       if (!isCarillonError(error, 'CONFLICT')) throw error
-      clock.setTimer(LEAVE_AGAIN_MS, leave)
+      clock.setTimer(DRAIN_RETRY_MS, leave)
     })
   }
   const timer = clock.setTimer(afterMs, leave)

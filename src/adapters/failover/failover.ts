@@ -18,16 +18,22 @@
 
 import { isCarillonError } from '../../errors.ts'
 import { type NamedNode, nodeText } from '../../lib/text.ts'
-import type { MemberView, ViewStore } from '../../protocols/membership/view.ts'
+import type { MemberView, ViewMember } from '../../protocols/membership/view.ts'
 import { DATABASE } from '../network/addresses.ts'
 import type { SharedDatabase } from '../stores/databases/shared-database.ts'
-import { type HeldSlot, isOfEnded, type KnownSlot, LEASE_MS, SILENT_MS } from '../stores/databases/slots.ts'
-import { type Holder, thisProcess } from '../system/process-identity.ts'
+import {
+  type HeldSlot,
+  hasHolderExited,
+  type KnownSlot,
+  LEASE_MS,
+  RENEWAL_LATE_MS,
+} from '../stores/databases/slots.ts'
+import { type SlotHolder, thisProcess } from '../system/process-identity.ts'
 
 export interface FailoverTarget {
   readonly known: KnownSlot
   /** The member whose data the slot contains. */
-  readonly member: ViewStore
+  readonly member: ViewMember
 }
 
 /** A handle to a running failover engine. */
@@ -44,7 +50,7 @@ interface FailoverParts {
   readonly view: () => MemberView | undefined
   readonly log: (line: string) => void
   /** Adds the node name to a member, if the name is known. */
-  readonly named?: (member: ViewStore) => NamedNode
+  readonly named?: (member: ViewMember) => NamedNode
   /** Acquires the slot and starts its engine. Rejects if another node acquires the slot first. */
   readonly start: (target: FailoverTarget) => Promise<SlotEngine>
 }
@@ -53,40 +59,40 @@ interface FailoverParts {
  * Slot state normally arrives with each lease renewal. A node that has just disconnected is likely to release its slot
  * soon, so slots are polled at this interval for a short time.
  */
-const LOOK_MS = 20
-const LOOKS_MS = 1500
+const FAST_POLL_INTERVAL_MS = 20
+const FAST_POLL_DURATION_MS = 1500
 /**
  * Takeover delay after startup, so that instances that start together can claim their own slots. A longer delay would
  * make a lone instance wait longer before it can serve calls.
  */
-const START_MS = 1000
+const STARTUP_DELAY_MS = 1000
 /** Extra takeover delay per rank, which lets nodes with fewer slots try first. */
-const RANK_MS = 100
+const RANK_DELAY_MS = 100
 /** Time reserved for an instance to acquire a slot that it has requested. */
-const AWAITED_MS = 1000
+const HANDOVER_GRACE_MS = 1000
 /** Delay before retrying a slot that failed to open or whose engine failed. */
-const AGAIN_MS = 2000
+const RETRY_DELAY_MS = 2000
 /** Takeover delay after a database rollback. The real holder may first have to wait out the previous holder's lease. */
-const OLDER_COPY_MS = 2 * LEASE_MS
+const ROLLBACK_GRACE_MS = 2 * LEASE_MS
 
 export class Failover {
   readonly #parts: FailoverParts
   readonly #self = thisProcess()
   readonly #engines = new Map<number, SlotEngine>()
   /** For each abandoned slot, its epoch and the time at which it was first seen abandoned. */
-  readonly #left = new Map<number, { readonly epoch: string; readonly since: number }>()
+  readonly #abandoned = new Map<number, { readonly epoch: string; readonly since: number }>()
   /** The earliest time of the next takeover attempt, by slot. */
-  readonly #againAt = new Map<number, number>()
+  readonly #retryAt = new Map<number, number>()
   /** The last observed epoch of each slot, and when it was first observed. */
   readonly #epochs = new Map<number, { readonly epoch: bigint; readonly at: number }>()
   /** For each slot, the holder's token at the last time the slot's member was live. */
-  readonly #heard = new Map<number, string | undefined>()
+  readonly #lastLiveTokens = new Map<number, string | undefined>()
   /** When each member became unreachable, by member ID. */
   #awaySince = new Map<string, number>()
   /** The first slot listing that this node received. */
-  #first: readonly KnownSlot[] | undefined
+  #initialSlots: readonly KnownSlot[] | undefined
   /** The last logged takeover error, used to suppress repeats. */
-  #told = ''
+  #lastLoggedError = ''
   #timer: NodeJS.Timeout | undefined
   #starting: Promise<void> | undefined
   #unwatch: (() => void) | undefined
@@ -103,8 +109,8 @@ export class Failover {
     const now = performance.now()
     const away = stores.filter(({ state }) => state !== 'live')
     this.#awaySince = new Map(away.map(({ store }) => [store, this.#awaySince.get(store) ?? now]))
-    this.#unwatch ??= this.#parts.shared.watchSlots((slots, askedAt) => this.#judge(slots, askedAt))
-    this.#lookAfter(0)
+    this.#unwatch ??= this.#parts.shared.watchSlots((slots, queriedAt) => this.#checkSlots(slots, queriedAt))
+    this.#schedulePoll(0)
   }
 
   /** Stops all failover engines and releases their slots. */
@@ -116,49 +122,53 @@ export class Failover {
     await Promise.all([...this.#engines.values()].map(each => each.stop()))
   }
 
-  #lookAfter(ms: number): void {
+  #schedulePoll(ms: number): void {
     clearTimeout(this.#timer)
     if (this.#isStopped) return
-    const look = (): void => {
-      const askedAt = performance.now()
+    const poll = (): void => {
+      const queriedAt = performance.now()
       this.#parts.shared.slots().then(
-        slots => this.#judge(slots, askedAt),
+        slots => this.#checkSlots(slots, queriedAt),
         // The database is unreachable. The next successful lease renewal reports the slots.
         () => undefined,
       )
     }
-    this.#timer = setTimeout(look, ms).unref()
+    this.#timer = setTimeout(poll, ms).unref()
   }
 
-  #judge(slots: readonly KnownSlot[], askedAt: number): void {
+  #checkSlots(slots: readonly KnownSlot[], queriedAt: number): void {
     if (this.#isStopped) return
     const stores = this.#parts.view()?.stores ?? []
     const now = performance.now()
-    const rankMs = rankOf(this.#self, slots) * RANK_MS
-    let lookMs = Number.POSITIVE_INFINITY
+    const rankMs = rankOf(this.#self, slots) * RANK_DELAY_MS
+    let pollMs = Number.POSITIVE_INFINITY
     for (const known of slots) {
       const { slot, held } = known
-      this.#noteEpoch(known, askedAt)
+      this.#noteEpoch(known, queriedAt)
       const engine = this.#engines.get(slot)
       if (held?.holder.isAskedFor === true) void engine?.stop()
       const member = stores.find(({ store }) => store === known.store)
       if (member === undefined || engine !== undefined || slot === this.#parts.shared.slot) continue
       const at = this.#freeAt({ known, member }, now) + rankMs
       const awaySince = this.#awaySince.get(member.store) ?? Number.NEGATIVE_INFINITY
-      if (at <= now) this.#begin({ known, member })
-      else lookMs = Math.min(lookMs, held !== undefined && now - awaySince < LOOKS_MS ? LOOK_MS : at - now)
+      if (at <= now) this.#startTakeover({ known, member })
+      else
+        pollMs = Math.min(
+          pollMs,
+          held !== undefined && now - awaySince < FAST_POLL_DURATION_MS ? FAST_POLL_INTERVAL_MS : at - now,
+        )
     }
-    this.#first ??= slots
-    if (lookMs < Number.POSITIVE_INFINITY) this.#lookAfter(lookMs)
+    this.#initialSlots ??= slots
+    if (pollMs < Number.POSITIVE_INFINITY) this.#schedulePoll(pollMs)
   }
 
-  #noteEpoch({ slot, epoch }: KnownSlot, askedAt: number): void {
+  #noteEpoch({ slot, epoch }: KnownSlot, queriedAt: number): void {
     const now = performance.now()
     const before = this.#epochs.get(slot)
     if (before !== undefined && BigInt(epoch) < before.epoch) {
       // Responses can arrive out of order, so a lower epoch from an earlier query is not a rollback.
-      if (askedAt < before.at) return
-      this.#againAt.set(slot, now + OLDER_COPY_MS)
+      if (queriedAt < before.at) return
+      this.#retryAt.set(slot, now + ROLLBACK_GRACE_MS)
     }
     if (before?.epoch !== BigInt(epoch)) this.#epochs.set(slot, { epoch: BigInt(epoch), at: now })
   }
@@ -168,40 +178,42 @@ export class Failover {
     const { slot, epoch, held, isAwaited } = known
     // Membership is slow to give up on a member that this node has never contacted, so rely on the expired lease.
     const wasGone =
-      held?.isOver === true && this.#first?.find(each => each.slot === slot)?.held?.until === held.until
-    if (member.state === 'live') this.#heard.set(slot, held?.token)
+      held?.isOver === true &&
+      this.#initialSlots?.find(each => each.slot === slot)?.held?.until === held.until
+    if (member.state === 'live') this.#lastLiveTokens.set(slot, held?.token)
     const seen = {
       isAway: wasGone || member.state !== 'live',
-      wasHeard: this.#heard.get(slot) === held?.token,
+      wasHeard: this.#lastLiveTokens.get(slot) === held?.token,
     }
-    if (!isLeft(held, { ...seen, isSteady: this.#parts.shared.isSteady })) {
-      this.#left.delete(slot)
+    if (!isSlotAbandoned(held, { ...seen, isSteady: this.#parts.shared.isSteady })) {
+      this.#abandoned.delete(slot)
       return Number.POSITIVE_INFINITY
     }
-    const before = this.#left.get(slot)
-    const since = before?.epoch === epoch ? before.since : now + (this.#first === undefined ? START_MS : 0)
-    this.#left.set(slot, { epoch, since })
-    return Math.max(since + (isAwaited === true ? AWAITED_MS : 0), this.#againAt.get(slot) ?? 0)
+    const before = this.#abandoned.get(slot)
+    const since =
+      before?.epoch === epoch ? before.since : now + (this.#initialSlots === undefined ? STARTUP_DELAY_MS : 0)
+    this.#abandoned.set(slot, { epoch, since })
+    return Math.max(since + (isAwaited === true ? HANDOVER_GRACE_MS : 0), this.#retryAt.get(slot) ?? 0)
   }
 
   /** Starts one takeover at a time, because each takeover can change which node has the fewest slots. */
-  #begin(target: FailoverTarget): void {
+  #startTakeover(target: FailoverTarget): void {
     this.#starting ??= this.#failOver(target).finally(() => {
       this.#starting = undefined
-      this.#lookAfter(LOOK_MS)
+      this.#schedulePoll(FAST_POLL_INTERVAL_MS)
     })
   }
 
   async #failOver(target: FailoverTarget): Promise<void> {
     const { slot, held } = target.known
     const node = nodeText(this.#parts.named?.(target.member) ?? target.member)
-    const notSoon = (): void => void this.#againAt.set(slot, performance.now() + AGAIN_MS)
+    const deferRetry = (): void => void this.#retryAt.set(slot, performance.now() + RETRY_DELAY_MS)
     try {
       const engine = await this.#parts.start(target)
       this.#engines.set(slot, engine)
-      void engine.ended.then(isInOrder => {
+      void engine.ended.then(stoppedCleanly => {
         this.#engines.delete(slot)
-        if (!isInOrder) notSoon()
+        if (!stoppedCleanly) deferRetry()
       })
       // Do not log graceful shutdowns, which happen on every deploy.
       if (held !== undefined)
@@ -211,10 +223,10 @@ export class Failover {
     } catch (error) {
       // Another node acquired the slot first.
       if (isCarillonError(error, 'STORE_LOCKED') || this.#isStopped) return
-      notSoon()
+      deferRetry()
       const why = error instanceof Error ? error.message : String(error)
-      if (this.#told === why) return
-      this.#told = why
+      if (this.#lastLoggedError === why) return
+      this.#lastLoggedError = why
       this.#parts.log(
         `The tasks of the stopped node ${node} are waiting, because this process cannot take them over: ${why}`,
       )
@@ -222,7 +234,7 @@ export class Failover {
   }
 }
 
-interface Seen {
+interface HolderEvidence {
   /** Whether the database has been reachable for long enough to trust lease expiry. */
   readonly isSteady: boolean
   /** Whether membership considers the slot's member unreachable. */
@@ -232,22 +244,25 @@ interface Seen {
 }
 
 /** Returns whether the slot has no active holder, based on the lease, membership and local processes. */
-export function isLeft(held: HeldSlot | undefined, { isSteady, isAway, wasHeard }: Seen): boolean {
-  if (held === undefined || isOfEnded(held)) return true
+export function isSlotAbandoned(
+  held: HeldSlot | undefined,
+  { isSteady, isAway, wasHeard }: HolderEvidence,
+): boolean {
+  if (held === undefined || hasHolderExited(held)) return true
   // No holder could renew its lease while the database was unreachable.
   if (!isSteady) return false
   const [address] = held.addresses ?? []
   // A starting node has no address yet and may renew late while it loads its code, so wait for the lease to expire.
   if (address === undefined || address.startsWith(`${DATABASE}:`)) return held.isOver
-  return isAway && (held.isOver || (wasHeard && held.silentMs >= SILENT_MS))
+  return isAway && (held.isOver || (wasHeard && held.silentMs >= RENEWAL_LATE_MS))
 }
 
 /** Returns this process's position when live processes are sorted by slot count. The lowest slot number breaks ties. */
-export function rankOf(self: Pick<Holder, 'machine' | 'pid'>, slots: readonly KnownSlot[]): number {
-  const keyOf = ({ machine, pid }: Pick<Holder, 'machine' | 'pid'>): string => `${machine} ${pid}`
+export function rankOf(self: Pick<SlotHolder, 'machine' | 'pid'>, slots: readonly KnownSlot[]): number {
+  const keyOf = ({ machine, pid }: Pick<SlotHolder, 'machine' | 'pid'>): string => `${machine} ${pid}`
   const counts = new Map<string, number>()
   for (const { held } of slots)
-    if (held !== undefined && !held.isOver && !isOfEnded(held))
+    if (held !== undefined && !held.isOver && !hasHolderExited(held))
       counts.set(keyOf(held.holder), (counts.get(keyOf(held.holder)) ?? 0) + 1)
   const order = [...counts].sort(([, a], [, b]) => a - b).map(([key]) => key)
   return Math.max(0, order.indexOf(keyOf(self)))

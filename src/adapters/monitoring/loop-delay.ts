@@ -12,22 +12,22 @@ const BEAT_AT = 0
 const WINDOW_AT = 1
 const LONGEST_MS = 2
 const LONGEST_BEFORE_MS = 3
-const PLACES = 4
+const FIELD_COUNT = 4
 
 export class LoopDelay {
   readonly shared: SharedArrayBuffer
-  readonly #places: Float64Array
+  readonly #fields: Float64Array
   #timer: NodeJS.Timeout | undefined
 
   /** Pass another thread's `shared` buffer to read its delay. Omit the argument to measure this thread. */
-  constructor(shared = new SharedArrayBuffer(PLACES * Float64Array.BYTES_PER_ELEMENT)) {
+  constructor(shared = new SharedArrayBuffer(FIELD_COUNT * Float64Array.BYTES_PER_ELEMENT)) {
     this.shared = shared
-    this.#places = new Float64Array(shared)
+    this.#fields = new Float64Array(shared)
   }
 
   /** The timer does not keep the process alive. */
   start(): this {
-    this.#places.set([now(), now()])
+    this.#fields.set([now(), now()])
     this.#timer = setInterval(() => this.#beat(), BEAT_MS).unref()
     return this
   }
@@ -38,21 +38,21 @@ export class LoopDelay {
 
   /** The longest delay in the last 30 to 60 seconds, including a delay that is still in progress. */
   get longestMs(): number {
-    const [beatAt = 0, , longestMs = 0, longestBeforeMs = 0] = this.#places
+    const [beatAt = 0, , longestMs = 0, longestBeforeMs = 0] = this.#fields
     return Math.max(longestMs, longestBeforeMs, now() - beatAt - BEAT_MS)
   }
 
   #beat(): void {
     const at = now()
-    const places = this.#places
-    const delayMs = at - (places[BEAT_AT] as number) - BEAT_MS
-    if (at - (places[WINDOW_AT] as number) >= WINDOW_MS) {
-      places[LONGEST_BEFORE_MS] = places[LONGEST_MS] as number
-      places[LONGEST_MS] = 0
-      places[WINDOW_AT] = at
+    const fields = this.#fields
+    const delayMs = at - (fields[BEAT_AT] as number) - BEAT_MS
+    if (at - (fields[WINDOW_AT] as number) >= WINDOW_MS) {
+      fields[LONGEST_BEFORE_MS] = fields[LONGEST_MS] as number
+      fields[LONGEST_MS] = 0
+      fields[WINDOW_AT] = at
     }
-    places[LONGEST_MS] = Math.max(places[LONGEST_MS] as number, delayMs)
-    places[BEAT_AT] = at
+    fields[LONGEST_MS] = Math.max(fields[LONGEST_MS] as number, delayMs)
+    fields[BEAT_AT] = at
   }
 }
 

@@ -16,12 +16,12 @@ import type { Metric } from '../../engine/metrics.ts'
 import { CarillonError } from '../../errors.ts'
 import type { Store } from '../../ports/store.ts'
 import { portOfSlot } from '../stores/slots.ts'
-import { accessToken, freshToken } from '../system/api-files.ts'
+import { accessToken, generateToken } from '../system/api-files.ts'
 import {
   addressText,
   bearerToken,
-  boundConnections,
-  CONNECTION_TIMES,
+  CONNECTION_TIMEOUTS,
+  limitConnections,
   tokenDigest,
   urlOf,
 } from '../system/http-server.ts'
@@ -49,7 +49,7 @@ interface SlotPath {
 }
 
 /** Accessors for the monitored components. Each returns undefined until its component exists. */
-interface Observed {
+interface MonitoredParts {
   readonly engine: () => Engine | undefined
   readonly store: () => Store | undefined
 }
@@ -61,11 +61,11 @@ interface Observed {
 export async function openMonitor(
   settings: MonitorSettings,
   { path, slot }: SlotPath,
-  { engine, store }: Observed,
+  { engine, store }: MonitoredParts,
 ): Promise<OpenMonitor> {
   const { host, userLoop } = settings
   const given =
-    settings.token ?? (path === undefined ? freshToken() : await accessToken(path, 'METRICS_TOKEN'))
+    settings.token ?? (path === undefined ? generateToken() : await accessToken(path, 'METRICS_TOKEN'))
   const token = given === false ? undefined : given
   const port = slot === undefined ? settings.port : portOfSlot(settings.port, slot)
   const loops = { engine: new LoopDelay().start(), user: new LoopDelay(userLoop) }
@@ -73,12 +73,15 @@ export async function openMonitor(
     {
       missing: () => {
         const running = engine()
-        return running === undefined ? 'the node is starting' : running.missing
+        return running === undefined ? 'the node is starting' : running.notReadyReason
       },
       metrics: async () => {
         const { CONTENT_TYPE, metricsText } = await import('./metrics-text.ts')
         const own = engine()?.metrics() ?? []
-        return { type: CONTENT_TYPE, text: await metricsText([...own, ...(await ofProcess(store(), loops))]) }
+        return {
+          type: CONTENT_TYPE,
+          text: await metricsText([...own, ...(await processMetrics(store(), loops))]),
+        }
       },
     },
     { host, port, token },
@@ -86,7 +89,7 @@ export async function openMonitor(
   return { url, token }
 }
 
-export async function ofProcess(
+export async function processMetrics(
   store: Pick<Store, 'bytes'> | undefined,
   loops: Readonly<Record<string, Pick<LoopDelay, 'longestMs'>>>,
 ): Promise<Metric[]> {
@@ -109,15 +112,15 @@ export async function ofProcess(
     ...(storeBytes === undefined
       ? []
       : [
-          plain(
+          scalarMetric(
             'carillon_store_bytes',
             'gauge',
             'Disk space used by stored tasks (only with a data directory)',
             storeBytes,
           ),
         ]),
-    plain('process_cpu_seconds_total', 'counter', 'CPU time of the process', (user + system) / 1e6),
-    plain(
+    scalarMetric('process_cpu_seconds_total', 'counter', 'CPU time of the process', (user + system) / 1e6),
+    scalarMetric(
       'process_resident_memory_bytes',
       'gauge',
       'Resident memory of the process',
@@ -126,7 +129,7 @@ export async function ofProcess(
   ]
 }
 
-function plain(name: string, type: 'counter' | 'gauge', help: string, value: number): Metric {
+function scalarMetric(name: string, type: 'counter' | 'gauge', help: string, value: number): Metric {
   return { name, help, type, samples: [{ labels: {}, value }] }
 }
 
@@ -147,7 +150,7 @@ export interface MonitorHost {
 const CONNECTIONS_MAX = 100
 const HEADER_BYTES_MAX = 8 * 1024
 
-interface Answer {
+interface MonitorResponse {
   readonly status: number
   readonly text: string
   readonly headers?: Readonly<Record<string, string>>
@@ -155,32 +158,32 @@ interface Answer {
 
 /** Starts the HTTP server and resolves to its URL. Rejects with LISTEN_FAILED. */
 export async function startMonitor(host: MonitorHost, options: MonitorOptions): Promise<string> {
-  const wanted = options.token === undefined ? undefined : tokenDigest(options.token)
+  const expectedDigest = options.token === undefined ? undefined : tokenDigest(options.token)
   // An ESM import of node:http would also load the fetch and WebSocket implementations.
   const { createServer } = process.getBuiltinModule('node:http')
   const server = createServer(
     {
-      ...CONNECTION_TIMES,
+      ...CONNECTION_TIMEOUTS,
       maxHeaderSize: HEADER_BYTES_MAX,
       requireHostHeader: false,
     },
     (request, response) => {
-      answer(host, wanted, request).then(
-        said => send(request, response, said),
+      handleRequest(host, expectedDigest, request).then(
+        result => send(request, response, result),
         (error: unknown) => send(request, response, { status: 500, text: `Internal error: ${error}` }),
       )
     },
   )
-  boundConnections(server, CONNECTIONS_MAX)
+  limitConnections(server, CONNECTIONS_MAX)
   await listen(server, options)
   return urlOf(server, options.host)
 }
 
-async function answer(
+async function handleRequest(
   host: MonitorHost,
-  wanted: Buffer | undefined,
+  expectedDigest: Buffer | undefined,
   { method = '', url = '', headers }: IncomingMessage,
-): Promise<Answer> {
+): Promise<MonitorResponse> {
   const path = url.split('?', 1)[0]
   if (path !== '/healthz' && path !== '/readyz' && path !== '/metrics')
     return {
@@ -191,13 +194,15 @@ async function answer(
     return { status: 405, text: `${method} is not allowed`, headers: { allow: 'GET, HEAD' } }
   if (path === '/healthz') return { status: 200, text: 'ok' }
   const given = bearerToken(headers.authorization)
-  const isKnown = wanted === undefined || (given !== undefined && timingSafeEqual(tokenDigest(given), wanted))
+  const isAuthorized =
+    expectedDigest === undefined ||
+    (given !== undefined && timingSafeEqual(tokenDigest(given), expectedDigest))
   if (path === '/readyz') {
     const missing = host.missing()
     if (missing === undefined) return { status: 200, text: 'ready' }
-    return { status: 503, text: isKnown ? `not ready: ${missing}` : 'not ready' }
+    return { status: 503, text: isAuthorized ? `not ready: ${missing}` : 'not ready' }
   }
-  if (!isKnown) {
+  if (!isAuthorized) {
     const what = given === undefined ? 'The token is missing' : 'The token is invalid'
     return {
       status: 401,
@@ -212,7 +217,7 @@ async function answer(
 function send(
   { method }: IncomingMessage,
   response: ServerResponse,
-  { status, text, headers }: Answer,
+  { status, text, headers }: MonitorResponse,
 ): void {
   const body = text.endsWith('\n') ? text : `${text}\n`
   response.writeHead(status, {
@@ -224,7 +229,7 @@ function send(
   response.end(method === 'HEAD' ? undefined : body)
 }
 
-const WHY: Readonly<Record<string, string>> = {
+const LISTEN_ERROR_HINTS: Readonly<Record<string, string>> = {
   EADDRINUSE: 'the port is in use. Stop the other process, or choose another port',
   EACCES: 'permission denied. Choose a port of 1024 or more',
   EADDRNOTAVAIL:
@@ -235,7 +240,7 @@ const WHY: Readonly<Record<string, string>> = {
 function listen(server: Server, { host, port }: MonitorOptions): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once('error', (error: NodeJS.ErrnoException) => {
-      const why = WHY[error.code ?? ''] ?? error.message
+      const why = LISTEN_ERROR_HINTS[error.code ?? ''] ?? error.message
       const message = `Cannot listen on ${addressText(host, port)} for metrics and health checks: ${why}.`
       reject(new CarillonError('LISTEN_FAILED', message, { cause: error }))
     })

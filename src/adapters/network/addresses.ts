@@ -23,7 +23,7 @@ export interface Endpoint {
 }
 
 const DEFAULT_PORT = 7400
-const ALLOWED =
+const EXPECTED_FORMAT =
   "host and port, like '10.0.0.2:7400', '[fd00::2]:7400' or 'node-1.example:7400'. The port defaults to 7400"
 /** Maximum number of IP addresses to try for one DNS name. */
 const RESOLVED_MAX = 64
@@ -40,7 +40,7 @@ export const LOOPBACK = '127.0.0.1'
 /** Parses an address without resolving its host name. Throws INVALID for the option `field`. */
 export function parseAddress(text: string, field: string): Endpoint {
   if (text.includes('@'))
-    throw invalid(field, `${JSON.stringify(redactUrl(text).slice(0, 100))}. Expected ${ALLOWED}`)
+    throw invalid(field, `${JSON.stringify(redactUrl(text).slice(0, 100))}. Expected ${EXPECTED_FORMAT}`)
   checkScope(text, field)
   const [, six, host = six, digits = String(DEFAULT_PORT)] =
     /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/]+))(?::(\d{1,5}))?$/.exec(text) ?? []
@@ -48,7 +48,7 @@ export function parseAddress(text: string, field: string): Endpoint {
   const found = bare ?? host
   const port = bare === undefined ? Number(digits) : DEFAULT_PORT
   if (found === undefined || port > 65_535 || (six !== undefined && !isIPv6(six))) {
-    throw invalid(field, `${JSON.stringify(text.slice(0, 100))}. Expected ${ALLOWED}`)
+    throw invalid(field, `${JSON.stringify(text.slice(0, 100))}. Expected ${EXPECTED_FORMAT}`)
   }
   return { host: found, port }
 }
@@ -58,11 +58,11 @@ export function parseAddress(text: string, field: string): Endpoint {
  * other nodes.
  */
 function checkScope(text: string, field: string): void {
-  const isOfOneLink = /^\[?fe[89ab][0-9a-f]:/i.test(text)
-  if (!isOfOneLink && !/^\[?[0-9a-f:.]*:[0-9a-f:.]*%/i.test(text)) return
+  const isLinkLocal = /^\[?fe[89ab][0-9a-f]:/i.test(text)
+  if (!isLinkLocal && !/^\[?[0-9a-f:.]*:[0-9a-f:.]*%/i.test(text)) return
   throw invalid(
     field,
-    `${JSON.stringify(text.slice(0, 100))}, ${isOfOneLink ? 'a link-local address (fe80::)' : 'an address with an interface name (%)'}. Expected an address that other machines can reach, like '10.0.0.2:7400' or '[fd00::2]:7400'. To listen on all interfaces, use '[::]:7400'`,
+    `${JSON.stringify(text.slice(0, 100))}, ${isLinkLocal ? 'a link-local address (fe80::)' : 'an address with an interface name (%)'}. Expected an address that other machines can reach, like '10.0.0.2:7400' or '[fd00::2]:7400'. To listen on all interfaces, use '[::]:7400'`,
   )
 }
 
@@ -75,7 +75,7 @@ function endpointOf(address: string): Endpoint | undefined {
 }
 
 /** Returns whether a valid address includes an explicit port. */
-export function namesPort(text: string): boolean {
+export function hasExplicitPort(text: string): boolean {
   return !isIPv6(text) && /:\d+$/.test(text)
 }
 
@@ -99,12 +99,12 @@ export function localEndpoint(address: string): Endpoint | undefined {
 
 const URL_OF_DATABASE = /^(postgres(ql)?|rediss?|mongodb(\+srv)?|cassandra|etcds?):\/\//i
 /** The error text for a database URL in `join`. It omits the URL, which may contain a password. */
-const WITHOUT_ADDRESS =
+const DATABASE_URL_HINT =
   "a database URL. Expected the address of a node. Nodes with listen: 'database' have no address. Use their HTTP API (createHttpClient from carillon/http, or `--url` in the CLI), or start a node with this URL as its `store` and listen: 'database'"
 
 /** Throws INVALID if the address is not a valid `join` target. */
 export function checkJoinAddress(address: string, field: string): void {
-  if (URL_OF_DATABASE.test(address)) throw invalid(field, WITHOUT_ADDRESS)
+  if (URL_OF_DATABASE.test(address)) throw invalid(field, DATABASE_URL_HINT)
   const { host, port } = parseAddress(address, field)
   const shown = JSON.stringify(address)
   if (port === 0) throw invalid(field, `${shown}. Expected the port that the node listens on, not 0`)
@@ -130,7 +130,7 @@ export async function resolve(address: Endpoint): Promise<Endpoint[]> {
 }
 
 /** Returns the addresses at which peers can dial a local endpoint. `0.0.0.0` and `::` expand to interface addresses. */
-export function dialable({ host, port }: Endpoint): string[] {
+export function dialableAddresses({ host, port }: Endpoint): string[] {
   const isAny = host === '0.0.0.0' || isAnyV6(host)
   if (!isAny) return [endpointText({ host, port })]
   const own = Object.values(networkInterfaces())
@@ -147,12 +147,12 @@ function isAnyV6(host: string): boolean {
 }
 
 /** Discovers the endpoints of mesh members. */
-export interface Finder {
+export interface PeerFinder {
   find(): Promise<FoundEndpoints>
 }
 
 /** Discovers the nodes that share a database. */
-export interface DatabaseFinder extends Finder {
+export interface DatabaseFinder extends PeerFinder {
   /**
    * Whether to dial only addresses that the database lists. In a copied database, any other stored address belongs to
    * the original deployment.
@@ -161,7 +161,7 @@ export interface DatabaseFinder extends Finder {
 }
 
 /** Discovers mesh members on the LAN and announces this node to them. */
-export interface Lan extends Finder {
+export interface Lan extends PeerFinder {
   /** Starts discovery. If `listensAt` is undefined, this node does not announce itself. */
   start(listensAt: Endpoint | undefined): void
   /** Returns the known endpoints. Just after startup, waits briefly for the first response. */
@@ -191,12 +191,15 @@ const LOCAL_BACKOFF_MS_MAX = 1000
 /** Retry quickly, because a node publishes its address shortly after it starts. */
 const DATABASE_BACKOFF_MS_MAX = 1000
 
-const NOBODY: FoundEndpoints = { endpoints: [], isWhole: true }
+const NO_ENDPOINTS: FoundEndpoints = { endpoints: [], isWhole: true }
 
 /** Creates the lookup for a `join` address. Never throws: an invalid address resolves to no endpoints. */
-export function lookupOf(
+export function createAddressLookup(
   address: string,
-  { lan, database }: { readonly lan?: Finder | undefined; readonly database?: DatabaseFinder | undefined },
+  {
+    lan,
+    database,
+  }: { readonly lan?: PeerFinder | undefined; readonly database?: DatabaseFinder | undefined },
 ): AddressLookup {
   const always = (found: FoundEndpoints): AddressLookup => ({
     find: async () => found,
@@ -205,25 +208,28 @@ export function lookupOf(
   })
   if (isMdns(address) || address === OTHERS_IN_DATABASE) {
     const finder = isMdns(address) ? lan : database
-    const find = async (): Promise<FoundEndpoints> => finder?.find() ?? NOBODY
+    const find = async (): Promise<FoundEndpoints> => finder?.find() ?? NO_ENDPOINTS
     return { find, isFixed: false, backoffMsMax: isMdns(address) ? BACKOFF_MS_MAX : DATABASE_BACKOFF_MS_MAX }
   }
   const rendezvous = localEndpoint(address)
   if (rendezvous !== undefined)
     return { ...always({ endpoints: [rendezvous], isWhole: true }), backoffMsMax: LOCAL_BACKOFF_MS_MAX }
   const endpoint = endpointOf(address)
-  if (endpoint === undefined) return { ...always(NOBODY), isFixed: false }
+  if (endpoint === undefined) return { ...always(NO_ENDPOINTS), isFixed: false }
   const find = async (): Promise<FoundEndpoints> => ({ endpoints: await resolve(endpoint), isWhole: true })
   if (database?.isOnlyWay === true)
     return {
-      find: () => both(find(), database.find()),
+      find: () => intersectEndpoints(find(), database.find()),
       isFixed: false,
       backoffMsMax: DATABASE_BACKOFF_MS_MAX,
     }
   return { find, isFixed: isIP(endpoint.host) !== 0, backoffMsMax: BACKOFF_MS_MAX }
 }
 
-async function both(one: Promise<FoundEndpoints>, other: Promise<FoundEndpoints>): Promise<FoundEndpoints> {
+async function intersectEndpoints(
+  one: Promise<FoundEndpoints>,
+  other: Promise<FoundEndpoints>,
+): Promise<FoundEndpoints> {
   const [{ endpoints }, known] = await Promise.all([one, other])
   const isKnown = ({ host, port }: Endpoint): boolean =>
     known.endpoints.some(each => each.host === host && each.port === port)

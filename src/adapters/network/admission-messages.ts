@@ -12,7 +12,7 @@ import {
   decode,
   encode,
   hex,
-  isOne,
+  lenientBool,
   list,
   mapped,
   optional,
@@ -48,7 +48,7 @@ const REASONS = [
   'token unknown',
   'not ready',
 ] as const
-export type RefusalReason = (typeof REASONS)[number]
+export type RejectionReason = (typeof REASONS)[number]
 
 const nonce = bytes(NONCE_BYTES)
 const proof = bytes(32)
@@ -84,7 +84,7 @@ const MESSAGE = union(
     prove: { proofs: list(proof, SECRETS_MAX, u8) },
     welcome: { proof, hello },
     hello: { hello },
-    verdict: { isTaken: isOne },
+    verdict: { isTaken: lenientBool },
     secrets: { proof, secrets: list(utf8(SECRET_BYTES_MAX), SECRETS_MAX, u8) },
     refuse: { version: u8, reason },
   },

@@ -26,12 +26,12 @@ import {
   encodeAdmission,
   MESSAGE_BYTES_MAX,
   NONCE_BYTES,
-  type RefusalReason,
+  type RejectionReason,
   type TokenClaim,
 } from './admission-messages.ts'
-import { instantBytes, type JoinToken, tokenKey } from './join-token.ts'
+import { type JoinToken, timestampBytes, tokenKey } from './join-token.ts'
 import type { ByteStream } from './libp2p.ts'
-import { hashOf, isSame, type MeshKeys, proofOf } from './mesh-secret.ts'
+import { constantTimeEqual, hashOf, type MeshKeys, proofOf } from './mesh-secret.ts'
 
 export interface AdmissionContext {
   readonly random: Random
@@ -47,14 +47,14 @@ export interface AdmissionContext {
   /** Decides whether to keep this connection, with immediate effect. Called only on the node with the lower ID. */
   decide(id: string, theirs: ConnectionHello): boolean
   /** Redeems the peer's join token. Resolves to a rejection reason, or undefined on success. */
-  useToken(claim: TokenClaim): Promise<RefusalReason | undefined>
+  useToken(claim: TokenClaim): Promise<RejectionReason | undefined>
 }
 
 export type AdmissionOutcome =
   | { kind: 'taken'; id: string }
   /** The nodes keep a different connection instead of this one. */
   | { kind: 'duplicate' }
-  | { kind: 'refused'; reason: RefusalReason; byThem: boolean; version: number }
+  | { kind: 'refused'; reason: RejectionReason; byThem: boolean; version: number }
   | { kind: 'secrets'; secrets: readonly string[] }
   /** The join token was valid. The peer has received the secrets and will dial again. */
   | { kind: 'token taken' }
@@ -66,7 +66,7 @@ export async function admitAsDialler(
   context: AdmissionContext,
   stream: ByteStream,
 ): Promise<AdmissionOutcome> {
-  return concluded(stream, messages => dial(context, messages))
+  return runHandshake(stream, messages => dial(context, messages))
 }
 
 /** Runs the listener's side of the handshake. Protocol failures and a closed stream resolve to an outcome. */
@@ -74,10 +74,10 @@ export async function admitAsListener(
   context: AdmissionContext,
   stream: ByteStream,
 ): Promise<AdmissionOutcome> {
-  return concluded(stream, messages => listen(context, messages))
+  return runHandshake(stream, messages => listen(context, messages))
 }
 
-async function concluded(
+async function runHandshake(
   stream: ByteStream,
   role: (messages: AdmissionStream) => Promise<AdmissionOutcome>,
 ): Promise<AdmissionOutcome> {
@@ -85,12 +85,12 @@ async function concluded(
   try {
     return await role(messages)
   } catch (error) {
-    if (error instanceof Refused) {
+    if (error instanceof AdmissionRejected) {
       const { reason, byThem, version } = error
       if (!byThem) messages.write({ type: 'refuse', version: ADMISSION_VERSION, reason })
       return { kind: 'refused', reason, byThem, version }
     }
-    if (error instanceof CorruptBytes || error instanceof Gone) return { kind: 'broken' }
+    if (error instanceof CorruptBytes || error instanceof StreamClosed) return { kind: 'broken' }
     throw error
   } finally {
     stream.close()
@@ -107,14 +107,15 @@ async function dial(context: AdmissionContext, messages: AdmissionStream): Promi
   const claim = usesToken ? token : undefined
   messages.write({ type: 'open', version: ADMISSION_VERSION, nameHash, nonce, token: claim })
   const challenge = expectType(await messages.read(), 'challenge')
-  if (challenge.version !== ADMISSION_VERSION) throw new Refused('version', false, challenge.version)
+  if (challenge.version !== ADMISSION_VERSION)
+    throw new AdmissionRejected('version', false, challenge.version)
   const transcript = transcriptOf(nameHash, self, peer, nonce, challenge.nonce, claim)
   if (claim !== undefined) return redeem(claim, transcript, messages)
   const known = keys?.keys ?? []
   messages.write({ type: 'prove', proofs: known.map(key => proofOf(key, 'dialler', transcript)) })
   const welcome = expectType(await messages.read(), 'welcome')
-  if (!known.some(key => isSame(proofOf(key, 'listener', transcript), welcome.proof))) {
-    throw new Refused('secret', false)
+  if (!known.some(key => constantTimeEqual(proofOf(key, 'listener', transcript), welcome.proof))) {
+    throw new AdmissionRejected('secret', false)
   }
   const id = connectionId(transcript)
   context.proven(id)
@@ -136,26 +137,27 @@ async function redeem(
 ): Promise<AdmissionOutcome> {
   messages.write({ type: 'prove', proofs: [proofOf(token.key, 'joiner', transcript)] })
   const { proof, secrets } = expectType(await messages.read(), 'secrets')
-  if (!isSame(proofOf(token.key, 'issuer', transcript), proof)) throw new Refused('token unknown', false)
+  if (!constantTimeEqual(proofOf(token.key, 'issuer', transcript), proof))
+    throw new AdmissionRejected('token unknown', false)
   return { kind: 'secrets', secrets }
 }
 
 async function listen(context: AdmissionContext, messages: AdmissionStream): Promise<AdmissionOutcome> {
   const { keys, random, self, peer } = context
   const first = await messages.read()
-  if (first.type === 'foreign') throw new Refused('version', false, first.version)
+  if (first.type === 'foreign') throw new AdmissionRejected('version', false, first.version)
   const open = expectType(first, 'open')
-  if (keys === undefined || keys.keys.length === 0) throw new Refused('not ready', false)
-  if (!isSame(open.nameHash, keys.nameHash)) throw new Refused('mesh', false)
+  if (keys === undefined || keys.keys.length === 0) throw new AdmissionRejected('not ready', false)
+  if (!constantTimeEqual(open.nameHash, keys.nameHash)) throw new AdmissionRejected('mesh', false)
   const nonce = random.bytes(NONCE_BYTES)
   messages.write({ type: 'challenge', version: ADMISSION_VERSION, nonce })
   const transcript = transcriptOf(keys.nameHash, peer, self, open.nonce, nonce, open.token)
   const { proofs } = expectType(await messages.read(), 'prove')
   if (open.token !== undefined) return admitToken(context, keys, open.token, { proofs, transcript, messages })
   const key = keys.keys.find(each =>
-    proofs.some(proof => isSame(proofOf(each, 'dialler', transcript), proof)),
+    proofs.some(proof => constantTimeEqual(proofOf(each, 'dialler', transcript), proof)),
   )
-  if (key === undefined) throw new Refused('secret', false)
+  if (key === undefined) throw new AdmissionRejected('secret', false)
   const id = connectionId(transcript)
   context.proven(id)
   messages.write({ type: 'welcome', proof: proofOf(key, 'listener', transcript), hello: context.hello() })
@@ -180,11 +182,13 @@ async function admitToken(
     messages,
   }: { proofs: readonly Uint8Array[]; transcript: Uint8Array; messages: AdmissionStream },
 ): Promise<AdmissionOutcome> {
-  const made = keys.keys.map(key => tokenKey(key, claim.id, claim.expiresAt))
-  const key = made.find(each => proofs.some(proof => isSame(proofOf(each, 'joiner', transcript), proof)))
-  if (key === undefined) throw new Refused('token unknown', false)
+  const tokenKeys = keys.keys.map(key => tokenKey(key, claim.id, claim.expiresAt))
+  const key = tokenKeys.find(each =>
+    proofs.some(proof => constantTimeEqual(proofOf(each, 'joiner', transcript), proof)),
+  )
+  if (key === undefined) throw new AdmissionRejected('token unknown', false)
   const reason = await context.useToken(claim)
-  if (reason !== undefined) throw new Refused(reason, false)
+  if (reason !== undefined) throw new AdmissionRejected(reason, false)
   messages.write({ type: 'secrets', proof: proofOf(key, 'issuer', transcript), secrets: keys.secrets })
   return { kind: 'token taken' }
 }
@@ -198,7 +202,7 @@ function transcriptOf(
   token: TokenClaim | undefined,
 ): Uint8Array {
   const ids = [Buffer.from(dialler), Buffer.from(listener)]
-  const claim = token === undefined ? [] : [token.id, instantBytes(token.expiresAt)]
+  const claim = token === undefined ? [] : [token.id, timestampBytes(token.expiresAt)]
   const version = Uint8Array.of(ADMISSION_VERSION)
   return hashOf('carillon admission', version, nameHash, ...ids, diallersNonce, listenersNonce, ...claim)
 }
@@ -207,13 +211,13 @@ function connectionId(transcript: Uint8Array): string {
   return hexOf(hashOf('carillon connection', transcript).subarray(0, CONNECTION_ID_BYTES))
 }
 
-class Refused extends Error {
-  readonly reason: RefusalReason
+class AdmissionRejected extends Error {
+  readonly reason: RejectionReason
   readonly byThem: boolean
   /** The peer's version. */
   readonly version: number
 
-  constructor(reason: RefusalReason, byThem: boolean, version: number = ADMISSION_VERSION) {
+  constructor(reason: RejectionReason, byThem: boolean, version: number = ADMISSION_VERSION) {
     super(reason)
     this.reason = reason
     this.byThem = byThem
@@ -221,7 +225,7 @@ class Refused extends Error {
   }
 }
 
-class Gone extends Error {}
+class StreamClosed extends Error {}
 
 function expectType<T extends AdmissionMessage['type']>(
   message: AdmissionMessage,
@@ -229,7 +233,7 @@ function expectType<T extends AdmissionMessage['type']>(
 ): Extract<AdmissionMessage, { type: T }> {
   if (message.type === type) return message as Extract<AdmissionMessage, { type: T }>
   if (message.type === 'refuse' && message.reason !== undefined) {
-    throw new Refused(message.reason, true, message.version)
+    throw new AdmissionRejected(message.reason, true, message.version)
   }
   throw new CorruptBytes(`${message.type} instead of ${type}`)
 }
@@ -246,9 +250,9 @@ class AdmissionStream {
   constructor(stream: ByteStream) {
     this.#stream = stream
     stream.listen({
-      data: bytes => this.#received(bytes),
+      data: bytes => this.#onData(bytes),
       drain: () => {},
-      closed: () => this.#fail(new Gone()),
+      closed: () => this.#fail(new StreamClosed()),
     })
   }
 
@@ -270,10 +274,10 @@ class AdmissionStream {
     }
   }
 
-  #received(bytes: Uint8Array): void {
+  #onData(bytes: Uint8Array): void {
     this.#bytes += bytes.length
     if (this.#fault !== undefined) return
-    if (this.#bytes > TALK_BYTES_MAX) {
+    if (this.#bytes > HANDSHAKE_BYTES_MAX) {
       this.#fail(new CorruptBytes('more than admission takes'))
       return
     }
@@ -306,4 +310,4 @@ class AdmissionStream {
 }
 
 /** Maximum number of bytes that one side may send during admission. */
-const TALK_BYTES_MAX = 1024
+const HANDSHAKE_BYTES_MAX = 1024

@@ -4,30 +4,30 @@
  */
 
 import type { Clock } from '../../ports/clock.ts'
-import type { Plane } from '../../ports/network.ts'
+import type { NetworkChannel } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
 import { type Endpoint, endpointText } from './addresses.ts'
 import { type AdmissionContext, type AdmissionOutcome, admitAsDialler, admitAsListener } from './admission.ts'
-import type { ConnectionHello, RefusalReason, TokenClaim } from './admission-messages.ts'
-import type { Dialled } from './dialler.ts'
+import type { ConnectionHello, RejectionReason, TokenClaim } from './admission-messages.ts'
+import type { DialResult } from './dialler.ts'
 import type { JoinToken } from './join-token.ts'
-import type { ByteStream, EncryptedLink, LinkEnd, Wire } from './libp2p.ts'
+import type { ByteStream, EncryptedLink, LinkCloseReason, LinkTransport } from './libp2p.ts'
 import type { MeshKeys } from './mesh-secret.ts'
 import type { PeerConnection } from './peer-connection.ts'
-import { PLANES } from './peer-connection.ts'
-import type { RefusalFacts } from './refusals.ts'
+import { CHANNELS_BY_PRIORITY } from './peer-connection.ts'
+import type { RejectionDetails } from './refusals.ts'
 
 export const ADMISSION_PROTOCOL = '/carillon/admit/1'
 
-export function protocolOf(plane: Plane): string {
-  return `/carillon/${plane}/1`
+export function protocolOf(channel: NetworkChannel): string {
+  return `/carillon/${channel}/1`
 }
 
 interface ConnectorHost {
   readonly self: string
   keys(): MeshKeys | undefined
   token(): JoinToken | undefined
-  useToken(claim: TokenClaim, peer: string): Promise<RefusalReason | undefined>
+  useToken(claim: TokenClaim, peer: string): Promise<RejectionReason | undefined>
   /** Called with the mesh secrets after this node has redeemed a join token. */
   gotSecrets(secrets: readonly string[]): Promise<void>
   /** Creates the connection once the peer has proved that it knows the secret. */
@@ -35,11 +35,11 @@ interface ConnectorHost {
   hello(peer: string): ConnectionHello
   decide(connection: PeerConnection, theirs: ConnectionHello): boolean
   /** Makes this the active connection to the peer, after either side has chosen it. */
-  take(connection: PeerConnection): void
+  activate(connection: PeerConnection): void
   /** Closes a connection that was not chosen. */
-  leave(connection: PeerConnection): void
+  discard(connection: PeerConnection): void
   isConnected(peer: string): boolean
-  refused(facts: Omit<RefusalFacts, 'mesh'>): void
+  onRejected(facts: Omit<RejectionDetails, 'mesh'>): void
 }
 
 interface ConnectorOptions {
@@ -59,7 +59,12 @@ export class Connector {
   }
 
   /** Dials the endpoint and runs the admission handshake. Never rejects. */
-  async dial(wire: Wire, endpoint: Endpoint, address: string, signal: AbortSignal): Promise<Dialled> {
+  async dial(
+    wire: LinkTransport,
+    endpoint: Endpoint,
+    address: string,
+    signal: AbortSignal,
+  ): Promise<DialResult> {
     const dialling = this.#deadline(this.#options.dialMs, signal)
     const link = await wire.dial(endpoint, dialling.signal)
     dialling.clear()
@@ -81,25 +86,25 @@ export class Connector {
     admitting.signal.addEventListener('abort', () => {
       if (pending.connection?.state !== 'up') link.abort()
     })
-    const outcome = await this.#ask(pending, address, admitting.signal)
-    const dialled = await this.#dialled(outcome, pending, address, admitting.signal)
+    const outcome = await this.#requestAdmission(pending, address, admitting.signal)
+    const result = await this.#finishDial(outcome, pending, address, admitting.signal)
     admitting.clear()
-    return dialled
+    return result
   }
 
   /** Handles an inbound link. */
   accept(link: EncryptedLink): void {
     const pending = new PendingLink(link)
     const timer = this.#ports.clock.setTimer(this.#options.admissionMs, () => link.abort())
-    let isAsked = false
+    let hasAdmissionStream = false
     link.listen({
       stream: (protocol, stream) => {
-        const plane = PLANES.find(each => protocolOf(each) === protocol)
-        if (plane !== undefined && pending.connection !== undefined) {
-          pending.attach(plane, stream)
-        } else if (protocol === ADMISSION_PROTOCOL && !isAsked) {
-          isAsked = true
-          void this.#answer(pending, stream).finally(() => timer.cancel())
+        const channel = CHANNELS_BY_PRIORITY.find(each => protocolOf(each) === protocol)
+        if (channel !== undefined && pending.connection !== undefined) {
+          pending.attach(channel, stream)
+        } else if (protocol === ADMISSION_PROTOCOL && !hasAdmissionStream) {
+          hasAdmissionStream = true
+          void this.#handleAdmission(pending, stream).finally(() => timer.cancel())
         } else {
           link.abort()
         }
@@ -111,7 +116,11 @@ export class Connector {
     })
   }
 
-  async #ask(pending: PendingLink, address: string, signal: AbortSignal): Promise<AdmissionOutcome> {
+  async #requestAdmission(
+    pending: PendingLink,
+    address: string,
+    signal: AbortSignal,
+  ): Promise<AdmissionOutcome> {
     let stream: ByteStream
     try {
       stream = await pending.link.open(ADMISSION_PROTOCOL, signal)
@@ -121,26 +130,26 @@ export class Connector {
     return admitAsDialler(this.#context(pending, address), stream)
   }
 
-  async #dialled(
+  async #finishDial(
     outcome: AdmissionOutcome,
     pending: PendingLink,
     address: string,
     signal: AbortSignal,
-  ): Promise<Dialled> {
+  ): Promise<DialResult> {
     const { link, connection } = pending
     const host = this.#host
     switch (outcome.kind) {
       case 'taken':
         if (connection === undefined || connection.state === 'over') return { kind: 'later' }
-        host.take(connection)
-        await this.#openPlanes(connection, signal)
+        host.activate(connection)
+        await this.#openChannels(connection, signal)
         return host.isConnected(link.peer) ? { kind: 'attached', peer: link.peer } : { kind: 'later' }
       case 'duplicate':
-        if (connection !== undefined) host.leave(connection)
+        if (connection !== undefined) host.discard(connection)
         return host.isConnected(link.peer) ? { kind: 'attached', peer: link.peer } : { kind: 'later' }
       case 'refused': {
         const { reason, byThem, version } = outcome
-        host.refused({ address, host: address, peer: link.peer, reason, byThem, version })
+        host.onRejected({ address, host: address, peer: link.peer, reason, byThem, version })
         void link.close()
         return { kind: 'failed', why: 'rejected', isTold: true }
       }
@@ -149,47 +158,47 @@ export class Connector {
         await host.gotSecrets(outcome.secrets)
         return { kind: 'again' }
       default: {
-        if (connection !== undefined) host.leave(connection)
+        if (connection !== undefined) host.discard(connection)
         link.abort()
         return { kind: 'failed', why: signal.aborted ? 'timeout' : 'rejected' }
       }
     }
   }
 
-  async #openPlanes(connection: PeerConnection, signal: AbortSignal): Promise<void> {
-    const open = async (plane: Plane): Promise<void> => {
-      connection.attach(plane, await connection.link.open(protocolOf(plane), signal))
+  async #openChannels(connection: PeerConnection, signal: AbortSignal): Promise<void> {
+    const open = async (channel: NetworkChannel): Promise<void> => {
+      connection.attach(channel, await connection.link.open(protocolOf(channel), signal))
     }
     try {
       // The order in which channels are opened determines their write priority.
-      await Promise.all(PLANES.map(open))
+      await Promise.all(CHANNELS_BY_PRIORITY.map(open))
     } catch {
       connection.fail('reset')
     }
   }
 
-  async #answer(pending: PendingLink, stream: ByteStream): Promise<void> {
+  async #handleAdmission(pending: PendingLink, stream: ByteStream): Promise<void> {
     const { link } = pending
     const outcome = await admitAsListener(this.#context(pending, undefined), stream)
     const { connection } = pending
     switch (outcome.kind) {
       case 'taken':
         if (connection === undefined) return
-        this.#host.take(connection)
+        this.#host.activate(connection)
         pending.release()
         return
       case 'refused': {
         const { reason, byThem, version } = outcome
         const address = endpointText(link.remote)
-        this.#host.refused({ address, host: link.remote.host, peer: link.peer, reason, byThem, version })
+        this.#host.onRejected({ address, host: link.remote.host, peer: link.peer, reason, byThem, version })
         void link.close()
         return
       }
       case 'duplicate':
-        if (connection !== undefined) this.#host.leave(connection)
+        if (connection !== undefined) this.#host.discard(connection)
         return
       case 'broken':
-        if (connection !== undefined) this.#host.leave(connection)
+        if (connection !== undefined) this.#host.discard(connection)
         link.abort()
         return
       default:
@@ -234,25 +243,25 @@ class PendingLink {
   readonly link: EncryptedLink
   connection: PeerConnection | undefined
   /** Channel streams that arrived before the dialler's verdict. There is no ordering between streams. */
-  #held: { readonly plane: Plane; readonly stream: ByteStream }[] | undefined = []
+  #earlyStreams: { readonly plane: NetworkChannel; readonly stream: ByteStream }[] | undefined = []
 
   constructor(link: EncryptedLink) {
     this.link = link
   }
 
-  attach(plane: Plane, stream: ByteStream): void {
-    if (this.#held === undefined) this.connection?.attach(plane, stream)
-    else this.#held.push({ plane, stream })
+  attach(channel: NetworkChannel, stream: ByteStream): void {
+    if (this.#earlyStreams === undefined) this.connection?.attach(channel, stream)
+    else this.#earlyStreams.push({ plane: channel, stream })
   }
 
   /** Attaches the buffered streams after the connection is admitted. */
   release(): void {
-    const held = this.#held ?? []
-    this.#held = undefined
-    for (const { plane, stream } of held) this.connection?.attach(plane, stream)
+    const held = this.#earlyStreams ?? []
+    this.#earlyStreams = undefined
+    for (const { plane: channel, stream } of held) this.connection?.attach(channel, stream)
   }
 
-  ended(why: LinkEnd): void {
+  ended(why: LinkCloseReason): void {
     this.connection?.linkEnded(why)
   }
 }

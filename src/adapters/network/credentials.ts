@@ -10,9 +10,9 @@ import { join, resolve } from 'node:path'
 import { CarillonError } from '../../errors.ts'
 import type { Store } from '../../ports/store.ts'
 import type { SharedDatabase } from '../stores/databases/shared-database.ts'
-import { assertPrivate, readIfThere, storeError, writeWhole } from '../system/atomic-files.ts'
-import { type UsedTokenStore, usedTokensIn } from './join-token.ts'
-import { accessIn, type MeshAccess } from './mesh-secret.ts'
+import { assertPrivate, readIfExists, storeError, writeAtomically } from '../system/atomic-files.ts'
+import { parseUsedTokens, type UsedTokenStore } from './join-token.ts'
+import { type MeshAccess, parseMeshAccess } from './mesh-secret.ts'
 
 export interface Credentials {
   /** Returns the 32-byte seed of the node's key. The first call generates and stores it, so the node ID is stable. */
@@ -35,7 +35,7 @@ const TOKENS_FILE = 'TOKENS'
  *     MESH_SECRET  {"mesh":…,"secrets":[…]}: generated at bootstrap or obtained with a join token
  *     TOKENS       [{"id":…,"expiresAt":…}]: unexpired join tokens that were redeemed on this node
  */
-export class MeshFiles implements Credentials {
+export class FileCredentials implements Credentials {
   readonly #directory: string
 
   constructor(dataDir: string) {
@@ -49,13 +49,13 @@ export class MeshFiles implements Credentials {
   async nodeKey(): Promise<Uint8Array> {
     const path = join(this.#directory, KEY_FILE)
     try {
-      const text = await readIfThere(path)
+      const text = await readIfExists(path)
       if (text !== undefined) {
         await assertPrivate(path, 'key file', 'delete the file to give the node a new id')
         return seedOf(text, path)
       }
-      const seed = freshNodeKey()
-      await writeWhole(this.#directory, KEY_FILE, `ed25519:${Buffer.from(seed).toString('base64url')}\n`)
+      const seed = generateNodeKey()
+      await writeAtomically(this.#directory, KEY_FILE, `ed25519:${Buffer.from(seed).toString('base64url')}\n`)
       return seed
     } catch (error) {
       throw error instanceof CarillonError ? error : storeError(error, `Cannot read or write ${path}`)
@@ -67,7 +67,7 @@ export class MeshFiles implements Credentials {
     const text = await this.#read(SECRET_FILE)
     if (text === undefined) return undefined
     try {
-      return accessIn(text)
+      return parseMeshAccess(text)
     } catch (error) {
       // A SyntaxError quotes part of the input, which could leak the secret.
       const why = error instanceof SyntaxError ? 'it is not JSON' : (error as Error).message
@@ -85,14 +85,14 @@ export class MeshFiles implements Credentials {
   }
 
   readonly usedTokens: UsedTokenStore = {
-    load: async () => usedTokensIn(await this.#read(TOKENS_FILE)),
+    load: async () => parseUsedTokens(await this.#read(TOKENS_FILE)),
     save: used => this.#write(TOKENS_FILE, used),
   }
 
   async #read(file: string): Promise<string | undefined> {
     const path = join(this.#directory, file)
     try {
-      return await readIfThere(path)
+      return await readIfExists(path)
     } catch (error) {
       throw storeError(error, `Cannot read ${path}`)
     }
@@ -100,7 +100,7 @@ export class MeshFiles implements Credentials {
 
   async #write(file: string, content: unknown): Promise<void> {
     try {
-      await writeWhole(this.#directory, file, `${JSON.stringify(content)}\n`)
+      await writeAtomically(this.#directory, file, `${JSON.stringify(content)}\n`)
     } catch (error) {
       throw storeError(error, `Cannot write ${join(this.#directory, file)}`)
     }
@@ -108,15 +108,15 @@ export class MeshFiles implements Credentials {
 }
 
 const SEED_BYTES = 32
-const PATTERN = /^ed25519:([A-Za-z0-9_-]{43})$/
+const KEY_FILE_PATTERN = /^ed25519:([A-Za-z0-9_-]{43})$/
 
 /** Generates the 32-byte seed of a new node key. */
-export function freshNodeKey(): Uint8Array {
+export function generateNodeKey(): Uint8Array {
   return randomBytes(SEED_BYTES)
 }
 
 function seedOf(text: string, path: string): Uint8Array {
-  const [, digits] = PATTERN.exec(text.trim()) ?? []
+  const [, digits] = KEY_FILE_PATTERN.exec(text.trim()) ?? []
   const seed = Buffer.from(digits ?? '', 'base64url')
   if (seed.length === SEED_BYTES) return seed
   throw new CarillonError(
@@ -145,7 +145,7 @@ export class DatabaseCredentials implements Credentials {
   async nodeKey(): Promise<Uint8Array> {
     const known = await this.#store.get(NODE_KEY)
     if (known !== undefined) return known
-    const key = freshNodeKey()
+    const key = generateNodeKey()
     await this.#put(NODE_KEY, key)
     return key
   }
@@ -161,7 +161,7 @@ export class DatabaseCredentials implements Credentials {
   readonly usedTokens: UsedTokenStore = {
     load: async () => {
       const bytes = await this.#store.get(TOKENS_KEY)
-      return usedTokensIn(bytes && Buffer.from(bytes).toString())
+      return parseUsedTokens(bytes && Buffer.from(bytes).toString())
     },
     save: used => this.#put(TOKENS_KEY, Buffer.from(JSON.stringify(used))),
   }
@@ -171,27 +171,27 @@ export class DatabaseCredentials implements Credentials {
   }
 }
 
-const DIGITS = '123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz'
+const BASE58_ALPHABET = '123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz'
 /** The PKCS #8 prefix that precedes the 32-byte seed of an Ed25519 key. */
-const SECRET_HEAD = Buffer.from('302e020100300506032b657004220420', 'hex')
+const PKCS8_PREFIX = Buffer.from('302e020100300506032b657004220420', 'hex')
 const PUBLIC_BYTES = 32
 /** The peer ID prefix: a 36-byte identity multihash that wraps a 32-byte Ed25519 public key. */
-const ID_HEAD = Buffer.from('002408011220', 'hex')
+const PEER_ID_PREFIX = Buffer.from('002408011220', 'hex')
 
 /**
  * Derives the node ID from the key's seed. The ID is a base58 libp2p peer ID
  * (https://github.com/libp2p/specs/blob/master/peer-ids/peer-ids.md).
  */
 export function nodeIdOf(seed: Uint8Array): string {
-  const secret = createPrivateKey({ key: Buffer.concat([SECRET_HEAD, seed]), format: 'der', type: 'pkcs8' })
+  const secret = createPrivateKey({ key: Buffer.concat([PKCS8_PREFIX, seed]), format: 'der', type: 'pkcs8' })
   const der = createPublicKey(secret).export({ format: 'der', type: 'spki' })
-  return base58(Buffer.concat([ID_HEAD, der.subarray(-PUBLIC_BYTES)]))
+  return base58(Buffer.concat([PEER_ID_PREFIX, der.subarray(-PUBLIC_BYTES)]))
 }
 
 function base58(bytes: Buffer): string {
   let rest = BigInt(`0x${bytes.toString('hex')}`)
   let digits = ''
-  for (; rest > 0n; rest /= 58n) digits = DIGITS[Number(rest % 58n)] + digits
+  for (; rest > 0n; rest /= 58n) digits = BASE58_ALPHABET[Number(rest % 58n)] + digits
   const zeros = bytes.findIndex(byte => byte !== 0)
-  return DIGITS[0]?.repeat(zeros) + digits
+  return BASE58_ALPHABET[0]?.repeat(zeros) + digits
 }

@@ -10,7 +10,7 @@ import type { DialFailure } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
 import { type AddressLookup, type Endpoint, endpointText, type FoundEndpoints } from './addresses.ts'
 
-export type Dialled =
+export type DialResult =
   /**
    * The peer is connected, through this dial or another. `EndpointDial.ended` is called when the connection is lost.
    */
@@ -29,7 +29,7 @@ export interface DialHost {
   readonly random: Random
   lookup(address: string): AddressLookup
   /** Never rejects. */
-  dial(endpoint: Endpoint, address: string, signal: AbortSignal): Promise<Dialled>
+  dial(endpoint: Endpoint, address: string, signal: AbortSignal): Promise<DialResult>
   attached(peer: string, dial: EndpointDial): void
   failed(address: string, why: DialFailure): void
 }
@@ -38,10 +38,10 @@ const FIRST_BACKOFF_MS = 100
 /** Maximum random delay before redialling a lost connection, so that nodes do not all dial simultaneously. */
 const REDIAL_MS_MAX = 20
 /** A connection that lasted this long resets the backoff. */
-const GOOD_MS = 1000
-const RESOLVE_MS = 5000
+const STABLE_CONNECTION_MS = 1000
+const RESOLVE_INTERVAL_MS = 5000
 /** Interval at which this node's own address is dialled, as it may move to another machine. */
-const SELF_MS = 60_000
+const SELF_REDIAL_MS = 60_000
 
 export class Dialler {
   readonly address: string
@@ -50,8 +50,8 @@ export class Dialler {
   readonly #dials = new Map<string, EndpointDial>()
   #timer: Timer | undefined
   #failures = 0
-  #isOver = false
-  #isSelfTold = false
+  #isCancelled = false
+  #hasReportedSelf = false
   /** Whether at least one lookup of the address has completed. */
   #isResolved = false
 
@@ -59,7 +59,7 @@ export class Dialler {
     this.#host = host
     this.address = address
     this.#lookup = host.lookup(address)
-    queueMicrotask(() => void this.#look())
+    queueMicrotask(() => void this.#resolve())
   }
 
   /** Whether any machine at the address has yet to accept or reject a dial. */
@@ -68,7 +68,7 @@ export class Dialler {
   }
 
   cancel(): void {
-    this.#isOver = true
+    this.#isCancelled = true
     this.#timer?.cancel()
     for (const dial of this.#dials.values()) dial.cancel()
     this.#dials.clear()
@@ -76,39 +76,39 @@ export class Dialler {
 
   /** Handles a failed dial. Reports the failure only if no other endpoint is connected or being dialled. */
   failed(why: DialFailure): void {
-    if (this.#isOver) return
+    if (this.#isCancelled) return
     const all = [...this.#dials.values()]
     if (all.every(({ state }) => state === 'waiting' || state === 'self'))
       this.#host.failed(this.address, why)
   }
 
-  isSelf(): void {
+  onDialledSelf(): void {
     const isAll = [...this.#dials.values()].every(({ state }) => state === 'self')
-    if (this.#isOver || this.#isSelfTold || !isAll) return
-    this.#isSelfTold = true
+    if (this.#isCancelled || this.#hasReportedSelf || !isAll) return
+    this.#hasReportedSelf = true
     this.#host.failed(this.address, 'rejected')
   }
 
   /** Returns the backoff in milliseconds after this many consecutive failures. */
-  pauseAfter(failures: number): number {
-    const backoff = { firstMs: FIRST_BACKOFF_MS, mostMs: this.#lookup.backoffMsMax }
+  backoffAfter(failures: number): number {
+    const backoff = { firstMs: FIRST_BACKOFF_MS, maxMs: this.#lookup.backoffMsMax }
     return backoffMs(backoff, Math.max(0, failures - 1), this.#host.random.float())
   }
 
-  async #look(): Promise<void> {
-    if (this.#isOver) return
+  async #resolve(): Promise<void> {
+    if (this.#isCancelled) return
     const found = await this.#lookup.find()
-    if (this.#isOver) return
+    if (this.#isCancelled) return
     this.#isResolved ||= found.isWhole
     if (found.endpoints.length === 0) {
       this.#failures++
       this.failed('unreachable')
-      this.#again(this.pauseAfter(this.#failures))
+      this.#scheduleResolve(this.backoffAfter(this.#failures))
       return
     }
     this.#failures = 0
     this.#dial(found)
-    if (!this.#lookup.isFixed) this.#again(found.isWhole ? RESOLVE_MS : FIRST_BACKOFF_MS)
+    if (!this.#lookup.isFixed) this.#scheduleResolve(found.isWhole ? RESOLVE_INTERVAL_MS : FIRST_BACKOFF_MS)
   }
 
   #dial({ endpoints }: FoundEndpoints): void {
@@ -124,14 +124,14 @@ export class Dialler {
     }
   }
 
-  #again(afterMs: number): void {
-    if (!this.#isOver) this.#timer = this.#host.clock.setTimer(afterMs, () => void this.#look())
+  #scheduleResolve(afterMs: number): void {
+    if (!this.#isCancelled) this.#timer = this.#host.clock.setTimer(afterMs, () => void this.#resolve())
   }
 }
 
-function showsWhoIsThere(dialled: Dialled): boolean {
-  if (dialled.kind === 'failed') return dialled.why !== 'timeout'
-  return dialled.kind === 'attached' || dialled.kind === 'self'
+function isConclusive(result: DialResult): boolean {
+  if (result.kind === 'failed') return result.why !== 'timeout'
+  return result.kind === 'attached' || result.kind === 'self'
 }
 
 /** Dials one machine at an address. */
@@ -160,58 +160,58 @@ export class EndpointDial {
   }
 
   /** Schedules a redial after the loss of a connection that was up for `uptimeMs`. */
-  ended(stoodMs: number): void {
+  ended(uptimeMs: number): void {
     if (this.state !== 'attached') return
     this.state = 'waiting'
-    if (stoodMs < GOOD_MS) {
-      this.#later()
+    if (uptimeMs < STABLE_CONNECTION_MS) {
+      this.#retryWithBackoff()
       return
     }
     this.#failures = 0
-    this.#after(this.#host.random.float() * REDIAL_MS_MAX)
+    this.#scheduleDial(this.#host.random.float() * REDIAL_MS_MAX)
   }
 
   async #dial(): Promise<void> {
     if (this.state === 'over') return
     this.state = 'dialling'
-    const dialled = await this.#host.dial(this.#endpoint, this.#dialler.address, this.#abort.signal)
-    if (this.#isOver()) return
-    if (showsWhoIsThere(dialled)) this.isSought = false
-    switch (dialled.kind) {
+    const result = await this.#host.dial(this.#endpoint, this.#dialler.address, this.#abort.signal)
+    if (this.#isCancelled()) return
+    if (isConclusive(result)) this.isSought = false
+    switch (result.kind) {
       case 'attached':
         this.state = 'attached'
-        this.#host.attached(dialled.peer, this)
+        this.#host.attached(result.peer, this)
         return
       case 'self':
         this.state = 'self'
-        this.#after(SELF_MS)
-        this.#dialler.isSelf()
+        this.#scheduleDial(SELF_REDIAL_MS)
+        this.#dialler.onDialledSelf()
         return
       case 'again':
         this.state = 'waiting'
-        this.#after(0)
+        this.#scheduleDial(0)
         return
       case 'later':
         this.state = 'waiting'
-        this.#later()
+        this.#retryWithBackoff()
         return
       case 'failed':
         this.state = 'waiting'
-        this.#later()
-        this.#dialler.failed(dialled.why)
+        this.#retryWithBackoff()
+        this.#dialler.failed(result.why)
     }
   }
 
-  #isOver(): boolean {
+  #isCancelled(): boolean {
     return this.state === 'over'
   }
 
-  #later(): void {
+  #retryWithBackoff(): void {
     this.#failures++
-    this.#after(this.#dialler.pauseAfter(this.#failures))
+    this.#scheduleDial(this.#dialler.backoffAfter(this.#failures))
   }
 
-  #after(ms: number): void {
+  #scheduleDial(ms: number): void {
     this.#timer = this.#host.clock.setTimer(ms, () => void this.#dial())
   }
 }

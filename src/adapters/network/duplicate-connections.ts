@@ -71,7 +71,7 @@ export class DuplicateConnections<T extends KnownConnection> {
   }
 
   /** Makes the connection current. Returns the previous connection, which the caller must close. */
-  take(connection: T): T | undefined {
+  makeCurrent(connection: T): T | undefined {
     const old = this.#current.get(connection.peer)
     this.#current.set(connection.peer, connection)
     return old === connection ? undefined : old

@@ -10,7 +10,7 @@
 
 import { CorruptBytes } from '../../lib/bytes.ts'
 
-export const FRAME_HEAD_BYTES = 8
+export const FRAME_HEADER_BYTES = 8
 const MAGIC = 0xca
 const VERSION = 1
 const FRAME = { data: 1, credit: 2, ping: 3, pong: 4 } as const
@@ -26,7 +26,7 @@ interface FrameSink {
   pong(): void
 }
 
-export function writeHead(target: Uint8Array, at: number, type: FrameType, length: number): void {
+export function writeFrameHeader(target: Uint8Array, at: number, type: FrameType, length: number): void {
   target[at] = MAGIC
   target[at + 1] = VERSION
   target[at + 2] = FRAME[type]
@@ -38,15 +38,15 @@ export function writeHead(target: Uint8Array, at: number, type: FrameType, lengt
 }
 
 export function creditFrame(bytes: number): Uint8Array {
-  const frame = new Uint8Array(FRAME_HEAD_BYTES + CREDIT_BYTES)
-  writeHead(frame, 0, 'credit', CREDIT_BYTES)
-  new DataView(frame.buffer).setUint32(FRAME_HEAD_BYTES, bytes)
+  const frame = new Uint8Array(FRAME_HEADER_BYTES + CREDIT_BYTES)
+  writeFrameHeader(frame, 0, 'credit', CREDIT_BYTES)
+  new DataView(frame.buffer).setUint32(FRAME_HEADER_BYTES, bytes)
   return frame
 }
 
 export function emptyFrame(type: 'ping' | 'pong'): Uint8Array {
-  const frame = new Uint8Array(FRAME_HEAD_BYTES)
-  writeHead(frame, 0, type, 0)
+  const frame = new Uint8Array(FRAME_HEADER_BYTES)
+  writeFrameHeader(frame, 0, type, 0)
   return frame
 }
 
@@ -54,7 +54,7 @@ export function emptyFrame(type: 'ping' | 'pong'): Uint8Array {
 export class FrameDecoder {
   readonly #bytesMax: number
   readonly #sink: FrameSink
-  readonly #head = new Uint8Array(FRAME_HEAD_BYTES)
+  readonly #head = new Uint8Array(FRAME_HEADER_BYTES)
   #headBytes = 0
   /** The content of the current frame. */
   #body: Uint8Array | undefined
@@ -71,26 +71,26 @@ export class FrameDecoder {
   push(bytes: Uint8Array): void {
     let at = 0
     while (at < bytes.length) {
-      at = this.#body === undefined ? this.#pushHead(bytes, at) : this.#pushBody(this.#body, bytes, at)
+      at = this.#body === undefined ? this.#pushHeader(bytes, at) : this.#pushBody(this.#body, bytes, at)
     }
   }
 
-  #pushHead(bytes: Uint8Array, from: number): number {
+  #pushHeader(bytes: Uint8Array, from: number): number {
     let head = bytes
     let at = from
-    if (this.#headBytes > 0 || bytes.length - from < FRAME_HEAD_BYTES) {
-      const part = bytes.subarray(from, from + FRAME_HEAD_BYTES - this.#headBytes)
+    if (this.#headBytes > 0 || bytes.length - from < FRAME_HEADER_BYTES) {
+      const part = bytes.subarray(from, from + FRAME_HEADER_BYTES - this.#headBytes)
       this.#head.set(part, this.#headBytes)
       this.#headBytes += part.length
-      if (this.#headBytes < FRAME_HEAD_BYTES) return from + part.length
+      if (this.#headBytes < FRAME_HEADER_BYTES) return from + part.length
       head = this.#head
       at = 0
       from += part.length
     } else {
-      from += FRAME_HEAD_BYTES
+      from += FRAME_HEADER_BYTES
     }
     this.#headBytes = 0
-    const length = this.#checkHead(head, at)
+    const length = this.#checkHeader(head, at)
     if (length === 0) this.#deliver(new Uint8Array(0))
     else {
       this.#body = new Uint8Array(length)
@@ -110,7 +110,7 @@ export class FrameDecoder {
     return to
   }
 
-  #checkHead(head: Uint8Array, at: number): number {
+  #checkHeader(head: Uint8Array, at: number): number {
     if (head[at] !== MAGIC || head[at + 3] !== 0) throw new CorruptBytes('no frame of Carillon')
     if (head[at + 1] !== VERSION) throw new CorruptBytes(`frame version ${head[at + 1]}`)
     const length =

@@ -12,7 +12,7 @@ interface RawConnection {
   addEventListener(type: 'close', listener: () => void): void
 }
 
-export interface StrangerLimitOptions {
+export interface HandshakeLimitOptions {
   /** Maximum number of inbound connections that have not been admitted yet. */
   readonly strangersMax: number
   /** Maximum number of bytes that a peer may send before admission, including handshakes. */
@@ -21,42 +21,42 @@ export interface StrangerLimitOptions {
   readonly inboundMax: number
 }
 
-export class StrangerLimits {
-  readonly #limits: StrangerLimitOptions
-  readonly #seen = new WeakMap<object, Stranger>()
-  #strangers = 0
+export class HandshakeLimits {
+  readonly #limits: HandshakeLimitOptions
+  readonly #handshakes = new WeakMap<object, Handshake>()
+  #pendingCount = 0
   #inbound = 0
 
-  constructor(limits: StrangerLimitOptions) {
+  constructor(limits: HandshakeLimitOptions) {
     this.#limits = limits
   }
 
   /** Registers an inbound connection. Returns false if a limit has been reached. */
-  enter(raw: RawConnection): boolean {
+  tryAccept(raw: RawConnection): boolean {
     const { strangersMax, inboundMax } = this.#limits
-    if (this.#strangers >= strangersMax || this.#inbound >= inboundMax) return false
-    const stranger = this.watch(raw)
-    this.#strangers++
+    if (this.#pendingCount >= strangersMax || this.#inbound >= inboundMax) return false
+    const handshake = this.limitBytes(raw)
+    this.#pendingCount++
     this.#inbound++
-    stranger.release = () => this.#strangers--
+    handshake.release = () => this.#pendingCount--
     raw.addEventListener('close', () => {
       this.#inbound--
-      stranger.release()
-      stranger.release = () => {}
+      handshake.release()
+      handshake.release = () => {}
     })
     return true
   }
 
   /** Ends the connection if it sends too much before it is admitted. */
-  watch(raw: RawConnection): Stranger {
-    const stranger: Stranger = { isAdmitted: false, release: () => {} }
-    this.#seen.set(raw.timeline, stranger)
+  limitBytes(raw: RawConnection): Handshake {
+    const handshake: Handshake = { isAdmitted: false, release: () => {} }
+    this.#handshakes.set(raw.timeline, handshake)
     // Wrap `onData` instead of adding a listener, which would consume messages that arrive between handshake steps.
     const receiver = raw as unknown as { onData(bytes: Uint8Array): void }
     const onData = receiver.onData.bind(raw)
     let bytes = 0
     receiver.onData = data => {
-      if (!stranger.isAdmitted) {
+      if (!handshake.isAdmitted) {
         bytes += data.byteLength
         if (bytes > this.#limits.strangerBytesMax) {
           raw.abort(new Error('an unauthenticated peer sent too much data'))
@@ -65,19 +65,19 @@ export class StrangerLimits {
       }
       onData(data)
     }
-    return stranger
+    return handshake
   }
 
   admit(connection: { readonly timeline: object }): void {
-    const stranger = this.#seen.get(connection.timeline)
-    if (stranger === undefined || stranger.isAdmitted) return
-    stranger.isAdmitted = true
-    stranger.release()
-    stranger.release = () => {}
+    const handshake = this.#handshakes.get(connection.timeline)
+    if (handshake === undefined || handshake.isAdmitted) return
+    handshake.isAdmitted = true
+    handshake.release()
+    handshake.release = () => {}
   }
 }
 
-interface Stranger {
+interface Handshake {
   isAdmitted: boolean
   /** Stops counting this connection as unauthenticated. */
   release: () => void

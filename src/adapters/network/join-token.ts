@@ -49,7 +49,7 @@ export type JoinToken = ValueOf<typeof TOKEN>
 
 /** The key of a token, which only members can compute from its id and expiry. */
 export function tokenKey(meshKey: Uint8Array, id: Uint8Array, expiresAt: number): Uint8Array {
-  return proofOf(meshKey, 'carillon join token', id, instantBytes(expiresAt))
+  return proofOf(meshKey, 'carillon join token', id, timestampBytes(expiresAt))
 }
 
 export function writeToken(token: JoinToken): string {
@@ -74,7 +74,7 @@ function invalid(): CarillonError {
   return new CarillonError('INVALID', message, { field: 'token' })
 }
 
-export function instantBytes(at: number): Uint8Array {
+export function timestampBytes(at: number): Uint8Array {
   const bytes = Buffer.alloc(8)
   bytes.writeBigUInt64BE(BigInt(at))
   return bytes
@@ -96,16 +96,16 @@ interface UsedToken {
 }
 
 /** Parses the stored list. A corrupt list counts as empty, which makes unexpired tokens redeemable again. */
-export function usedTokensIn(text: string | undefined): readonly UsedToken[] {
+export function parseUsedTokens(text: string | undefined): readonly UsedToken[] {
   try {
     const list: unknown = JSON.parse(text ?? '[]')
-    return Array.isArray(list) ? list.filter(isUsed) : []
+    return Array.isArray(list) ? list.filter(isUsedToken) : []
   } catch {
     return []
   }
 }
 
-function isUsed(each: unknown): each is UsedToken {
+function isUsedToken(each: unknown): each is UsedToken {
   const { id, expiresAt, by } = (each ?? {}) as Partial<UsedToken>
   return (
     typeof id === 'string' && Number.isSafeInteger(expiresAt) && (by === undefined || typeof by === 'string')

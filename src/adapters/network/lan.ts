@@ -25,15 +25,15 @@ import type { Multicast, MulticastEvents } from './multicast.ts'
 
 /** The same limit as for the addresses of one DNS name. */
 const ENDPOINTS_MAX = 64
-const HOST_MAX = 16
+const ENDPOINTS_PER_HOST_MAX = 16
 /** Maximum number of records read from each section of a packet. Carillon's packets have two records. */
 const RECORDS_MAX = 32
 /** The first query is repeated, because packets from a machine that has just booted are often lost. */
-const FIRST_ASKS_MS = [0, 300, 1000] as const
+const INITIAL_QUERY_DELAYS_MS = [0, 300, 1000] as const
 /** Time after startup by which all nodes on the LAN should have responded. */
-const LOOK_MS = 1500
-const ASK_MS = 20_000
-const ANSWER_MS = 500
+const INITIAL_DISCOVERY_MS = 1500
+const QUERY_INTERVAL_MS = 20_000
+const RESPONSE_INTERVAL_MS = 500
 /** Maximum random delay of a response, so that nodes do not respond simultaneously. */
 const JITTER_MS = 100
 /** An endpoint expires after its node has missed three queries. */
@@ -52,10 +52,10 @@ interface LanOptions {
   /** The mesh name. */
   readonly name: string
   /** Logs a warning for the operator. */
-  readonly tell: (line: string) => void
+  readonly warn: (line: string) => void
 }
 
-interface Known {
+interface DiscoveredPeer {
   readonly endpoint: Endpoint
   readonly instance: string
   /** Expiry time in monotonic milliseconds. */
@@ -67,16 +67,16 @@ export class MdnsLan implements Lan {
   readonly #group: string
   readonly #instance: string
   readonly #multicast: ReturnType<LanPorts['multicast']>
-  readonly #known = new Map<string, Known>()
+  readonly #known = new Map<string, DiscoveredPeer>()
   readonly #timers = new Set<Timer>()
   #listensAt: Endpoint | undefined
   #state: 'new' | 'up' | 'over' = 'new'
-  #hasLooked = false
-  #answer: Timer | undefined
-  #answeredAt = Number.NEGATIVE_INFINITY
+  #isDiscoveryDone = false
+  #responseTimer: Timer | undefined
+  #respondedAt = Number.NEGATIVE_INFINITY
   #waiting: (() => void)[] = []
 
-  constructor(ports: LanPorts, { name, tell }: LanOptions) {
+  constructor(ports: LanPorts, { name, warn: tell }: LanOptions) {
     this.#ports = ports
     this.#group = `${tagOf(name)}._sub.${SERVICE}`
     this.#instance = `${Buffer.from(ports.random.bytes(8)).toString('hex')}.${SERVICE}`
@@ -93,66 +93,66 @@ export class MdnsLan implements Lan {
   start(listensAt: Endpoint | undefined): void {
     this.#state = 'up'
     this.#listensAt = listensAt
-    for (const ms of FIRST_ASKS_MS) this.#after(ms, () => this.#ask())
-    this.#after(LOOK_MS, () => {
-      this.#hasLooked = true
+    for (const ms of INITIAL_QUERY_DELAYS_MS) this.#after(ms, () => this.#sendQuery())
+    this.#after(INITIAL_DISCOVERY_MS, () => {
+      this.#isDiscoveryDone = true
       this.#wake()
     })
-    this.#after(ASK_MS, () => this.#askOn())
-    this.#onAsked()
+    this.#after(QUERY_INTERVAL_MS, () => this.#queryPeriodically())
+    this.#scheduleResponse()
   }
 
   async find(): Promise<FoundEndpoints> {
-    if (!this.#hasLooked && this.#alive().length === 0 && this.#state !== 'over')
+    if (!this.#isDiscoveryDone && this.#livePeers().length === 0 && this.#state !== 'over')
       await new Promise<void>(resolve => this.#waiting.push(resolve))
-    return { endpoints: this.#alive().map(({ endpoint }) => endpoint), isWhole: this.#hasLooked }
+    return { endpoints: this.#livePeers().map(({ endpoint }) => endpoint), isWhole: this.#isDiscoveryDone }
   }
 
   /** Announces that this node stops, so that others no longer dial it. */
   async stop(): Promise<void> {
-    if (this.#state === 'up') this.#say(0)
+    if (this.#state === 'up') this.#announce(0)
     this.#state = 'over'
     for (const timer of this.#timers) timer.cancel()
-    this.#answer?.cancel()
+    this.#responseTimer?.cancel()
     this.#wake()
     await this.#multicast.stop()
   }
 
-  #ask(): void {
+  #sendQuery(): void {
     this.#multicast.look()
     this.#multicast.query({ questions: [{ name: this.#group, type: 'PTR' }] })
   }
 
-  #askOn(): void {
-    this.#ask()
-    this.#after(ASK_MS * (0.9 + this.#ports.random.float() * 0.2), () => this.#askOn())
+  #queryPeriodically(): void {
+    this.#sendQuery()
+    this.#after(QUERY_INTERVAL_MS * (0.9 + this.#ports.random.float() * 0.2), () => this.#queryPeriodically())
   }
 
   #onQuery(packet: unknown): void {
     const questions = recordsOf(packet, 'questions')
     if (questions.some(({ name, type }) => isName(name, this.#group) && (type === 'PTR' || type === 'ANY')))
-      this.#onAsked()
+      this.#scheduleResponse()
   }
 
-  #onAsked(): void {
-    if (this.#state !== 'up' || this.#listensAt === undefined || this.#answer !== undefined) return
+  #scheduleResponse(): void {
+    if (this.#state !== 'up' || this.#listensAt === undefined || this.#responseTimer !== undefined) return
     const { clock, random } = this.#ports
-    const notBefore = this.#answeredAt + ANSWER_MS - clock.monotonic()
-    this.#answer = clock.setTimer(Math.max(0, notBefore) + random.float() * JITTER_MS, () => {
-      this.#answer = undefined
-      this.#answeredAt = clock.monotonic()
-      this.#say(TTL_S)
+    const notBefore = this.#respondedAt + RESPONSE_INTERVAL_MS - clock.monotonic()
+    this.#responseTimer = clock.setTimer(Math.max(0, notBefore) + random.float() * JITTER_MS, () => {
+      this.#responseTimer = undefined
+      this.#respondedAt = clock.monotonic()
+      this.#announce(TTL_S)
     })
   }
 
-  #say(ttl: number): void {
+  #announce(ttl: number): void {
     const at = this.#listensAt
     if (at === undefined) return
     const pointer = { name: this.#group, type: 'PTR', ttl, data: this.#instance }
     const target = this.#instance.replace(`.${SERVICE}`, '.local')
     const service = { name: this.#instance, type: 'SRV', ttl, data: { port: at.port, target } }
     this.#multicast.respond(address =>
-      isHeardAt(at, address) ? { answers: [pointer], additionals: [service] } : undefined,
+      isReachableAt(at, address) ? { answers: [pointer], additionals: [service] } : undefined,
     )
   }
 
@@ -165,11 +165,11 @@ export class MdnsLan implements Lan {
       const service = records.find(each => each.type === 'SRV' && isName(each.name, data))
       const { port } = (service?.data ?? {}) as { port?: unknown }
       if (typeof port !== 'number' || !Number.isInteger(port) || port < 1 || port > 65_535) continue
-      this.#heard({ host, port }, data.toLowerCase(), ttl)
+      this.#recordEndpoint({ host, port }, data.toLowerCase(), ttl)
     }
   }
 
-  #heard(endpoint: Endpoint, instance: string, ttl: unknown): void {
+  #recordEndpoint(endpoint: Endpoint, instance: string, ttl: unknown): void {
     const key = endpointText(endpoint)
     const seconds = typeof ttl === 'number' && ttl >= 0 ? Math.min(ttl, TTL_S) : TTL_S
     const known = this.#known.get(key)
@@ -178,17 +178,17 @@ export class MdnsLan implements Lan {
       if (known?.instance === instance) this.#known.delete(key)
       return
     }
-    const others = this.#alive()
+    const others = this.#livePeers()
     const isFull =
       others.length >= ENDPOINTS_MAX ||
-      others.filter(each => each.endpoint.host === endpoint.host).length >= HOST_MAX
+      others.filter(each => each.endpoint.host === endpoint.host).length >= ENDPOINTS_PER_HOST_MAX
     if (known === undefined && isFull) return
     const until = this.#ports.clock.monotonic() + seconds * 1000
     this.#known.set(key, { endpoint, instance, until })
     this.#wake()
   }
 
-  #alive(): Known[] {
+  #livePeers(): DiscoveredPeer[] {
     const now = this.#ports.clock.monotonic()
     for (const [key, { until }] of this.#known) if (until <= now) this.#known.delete(key)
     return [...this.#known.values()]
@@ -215,7 +215,7 @@ export function tagOf(name: string): string {
 }
 
 /** Whether a node that listens at the endpoint can be dialled at this interface address. */
-function isHeardAt({ host }: Endpoint, address: string): boolean {
+function isReachableAt({ host }: Endpoint, address: string): boolean {
   return host === address || host === '0.0.0.0' || /^[0:]+$/.test(host)
 }
 

@@ -10,22 +10,22 @@ import { CarillonError, invariant } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
 import { wholeSecondWithin } from '../../lib/earliest-timer.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
-import type { DisconnectReason, Network, NetworkEvents, Plane, Topics } from '../../ports/network.ts'
+import type { DisconnectReason, Network, NetworkChannel, NetworkEvents, Topics } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
 import {
-  dialable,
+  createAddressLookup,
+  dialableAddresses,
   type Endpoint,
   endpointText,
   isLocal,
   isMdns,
   localEndpoint,
-  lookupOf,
   parseAddress,
   resolve,
 } from './addresses.ts'
-import type { RefusalReason, TokenClaim } from './admission-messages.ts'
+import type { RejectionReason, TokenClaim } from './admission-messages.ts'
 import { ADMISSION_PROTOCOL, Connector, protocolOf } from './connector.ts'
-import { type DialHost, type Dialled, Dialler, type EndpointDial } from './dialler.ts'
+import { type DialHost, Dialler, type DialResult, type EndpointDial } from './dialler.ts'
 import { DuplicateConnections } from './duplicate-connections.ts'
 import {
   type JoinToken,
@@ -36,8 +36,8 @@ import {
   UsedTokens,
   writeToken,
 } from './join-token.ts'
-import { createWire, listenError, type Wire } from './libp2p.ts'
-import { type MeshKeys, meshKeys } from './mesh-secret.ts'
+import { createLinkTransport, type LinkTransport, listenError } from './libp2p.ts'
+import { deriveMeshKeys, type MeshKeys } from './mesh-secret.ts'
 import {
   CREDIT_BYTES,
   FRAME_BYTES_MAX,
@@ -45,12 +45,12 @@ import {
   type Libp2pNetworkOptions,
   NETWORK_LIMITS,
   type NetworkLimits,
-  STRANGER_BYTES_MAX,
+  UNAUTHENTICATED_BYTES_MAX,
   WINDOW_BYTES_MAX,
 } from './options.ts'
-import { PeerConnection, type PeerConnectionHost, PLANES } from './peer-connection.ts'
-import type { PlaneLimits } from './plane-stream.ts'
-import { Refusals } from './refusals.ts'
+import { CHANNELS_BY_PRIORITY, PeerConnection, type PeerConnectionHost } from './peer-connection.ts'
+import type { ChannelLimits } from './plane-stream.ts'
+import { RejectionReporter } from './refusals.ts'
 import { Rendezvous } from './rendezvous.ts'
 
 interface NetworkPorts {
@@ -62,18 +62,18 @@ interface NetworkPorts {
  * Interval between checks for silent peers. A gap of more than twice this interval means that this process was
  * suspended.
  */
-const LOOK_MS = 1000
+const SILENCE_CHECK_INTERVAL_MS = 1000
 
 export class Libp2pNetwork implements Network {
   readonly self: string
-  readonly frameBytesMax: Readonly<Record<Plane, number>>
+  readonly frameBytesMax: Readonly<Record<NetworkChannel, number>>
   readonly #ports: NetworkPorts
   readonly #options: Libp2pNetworkOptions
   readonly #limits: NetworkLimits
-  readonly #wire: Wire
+  readonly #wire: LinkTransport
   readonly #listen: Endpoint | undefined
   readonly #connector: Connector
-  readonly #refusals: Refusals
+  readonly #rejections: RejectionReporter
   readonly #usedTokens: UsedTokens
   readonly #connections: DuplicateConnections<PeerConnection>
   readonly #token: JoinToken | undefined
@@ -83,12 +83,12 @@ export class Libp2pNetwork implements Network {
   #state: 'new' | 'up' | 'over' = 'new'
   #events: NetworkEvents | undefined
   #stopped: Promise<void> | undefined
-  #looking: Timer | undefined
+  #silenceTimer: Timer | undefined
   readonly #diallers = new Map<string, Dialler>()
   readonly #dialHost: DialHost
   /** The dials to notify when a connection is lost, by peer ID. */
   readonly #attached = new Map<string, Set<EndpointDial>>()
-  readonly #dialSlots: Slots
+  readonly #dialPermits: Semaphore
   readonly #rendezvous: Rendezvous | undefined
 
   /**
@@ -109,15 +109,15 @@ export class Libp2pNetwork implements Network {
         },
       )
     }
-    const keys = options.mesh !== undefined && hasSecret ? await meshKeys(options.mesh) : undefined
+    const keys = options.mesh !== undefined && hasSecret ? await deriveMeshKeys(options.mesh) : undefined
     const limits = { ...NETWORK_LIMITS, ...options.limits }
-    const wire = await createWire({
+    const wire = await createLinkTransport({
       random: ports.random,
       hasTopics: options.listen !== undefined,
       seed: options.key,
-      protocols: [ADMISSION_PROTOCOL, ...PLANES.map(protocolOf)],
+      protocols: [ADMISSION_PROTOCOL, ...CHANNELS_BY_PRIORITY.map(protocolOf)],
       strangersMax: limits.strangersMax,
-      strangerBytesMax: STRANGER_BYTES_MAX,
+      strangerBytesMax: UNAUTHENTICATED_BYTES_MAX,
       inboundMax: limits.inboundMax,
       upgradeMs: Math.min(limits.dialMs, limits.admissionMs),
       windowBytesMax: WINDOW_BYTES_MAX,
@@ -130,8 +130,8 @@ export class Libp2pNetwork implements Network {
   private constructor(
     ports: NetworkPorts,
     options: Libp2pNetworkOptions,
-    made: {
-      readonly wire: Wire
+    parts: {
+      readonly wire: LinkTransport
       readonly listen: Endpoint | undefined
       readonly keys: MeshKeys | undefined
       readonly token: JoinToken | undefined
@@ -140,47 +140,48 @@ export class Libp2pNetwork implements Network {
   ) {
     this.#ports = ports
     this.#options = options
-    this.#limits = made.limits
-    this.#wire = made.wire
-    this.#listen = made.listen
-    this.#keys = made.keys
-    this.#token = made.token
-    this.self = made.wire.self
+    this.#limits = parts.limits
+    this.#wire = parts.wire
+    this.#listen = parts.listen
+    this.#keys = parts.keys
+    this.#token = parts.token
+    this.self = parts.wire.self
     this.frameBytesMax = options.frameBytesMax ?? FRAME_BYTES_MAX
     const creditBytes = options.creditBytes ?? CREDIT_BYTES
-    for (const plane of PLANES) {
-      const isEnough = creditBytes[plane] >= 2 * this.frameBytesMax[plane]
-      invariant(isEnough, `the credit of ${plane} is at least two frames`)
+    for (const channel of CHANNELS_BY_PRIORITY) {
+      const isEnough = creditBytes[channel] >= 2 * this.frameBytesMax[channel]
+      invariant(isEnough, `the credit of ${channel} is at least two frames`)
     }
-    this.#dialSlots = new Slots(made.limits.dialsMax)
+    this.#dialPermits = new Semaphore(parts.limits.dialsMax)
     this.#usedTokens = new UsedTokens(options.usedTokens)
-    this.#refusals = new Refusals(ports.clock, refusal => options.refused?.(refusal))
+    this.#rejections = new RejectionReporter(ports.clock, rejection => options.refused?.(rejection))
     this.#rendezvous = this.#makeRendezvous()
     this.#connections = new DuplicateConnections(hexOf(ports.random.bytes(8)))
     const connectionHost = this.#connectionHost(creditBytes)
-    this.#connector = new Connector(ports, made.limits, {
+    this.#connector = new Connector(ports, parts.limits, {
       self: this.self,
       keys: () => this.#keys,
       token: () => (this.#keys === undefined ? this.#token : undefined),
       useToken: (claim, peer) => this.#useToken(claim, peer),
-      gotSecrets: secrets => this.#gotSecrets(secrets),
+      gotSecrets: secrets => this.#adoptSecrets(secrets),
       proven: (link, id, address) =>
-        this.#proven(new PeerConnection(link, { id, address }, ports.clock, connectionHost)),
+        this.#onAuthenticated(new PeerConnection(link, { id, address }, ports.clock, connectionHost)),
       hello: peer => this.#connections.hello(peer),
       decide: (connection, theirs) => {
         connection.theirs = theirs
         if (connection.state === 'over' || !this.#connections.becomesCurrent(connection)) return false
-        this.#take(connection)
+        this.#activate(connection)
         return true
       },
-      take: connection => this.#take(connection),
-      leave: connection => this.#leave(connection),
+      activate: connection => this.#activate(connection),
+      discard: connection => this.#discard(connection),
       isConnected: peer => this.#connections.current(peer) !== undefined,
-      refused: facts => this.#refusals.add({ ...facts, mesh: this.#keys?.name ?? this.#token?.mesh ?? '' }),
+      onRejected: facts =>
+        this.#rejections.add({ ...facts, mesh: this.#keys?.name ?? this.#token?.mesh ?? '' }),
     })
     this.#dialHost = {
       ...ports,
-      lookup: address => lookupOf(address, options),
+      lookup: address => createAddressLookup(address, options),
       dial: (endpoint, address, signal) => this.#dial(endpoint, address, signal),
       attached: (peer, dial) => this.#attach(peer, dial),
       failed: (address, why) => this.#events?.dialFailed(address, why),
@@ -216,7 +217,7 @@ export class Libp2pNetwork implements Network {
       throw error
     }
     this.#options.lan?.start(this.#listensAt)
-    this.#look(this.#ports.clock.monotonic())
+    this.#scheduleSilenceCheck(this.#ports.clock.monotonic())
   }
 
   /** Whether this node holds the well-known port for local discovery (see rendezvous.ts). */
@@ -235,7 +236,7 @@ export class Libp2pNetwork implements Network {
     this.#diallers.delete(address)
   }
 
-  isSought(address: string): boolean {
+  isFirstContactPending(address: string): boolean {
     return this.#diallers.get(address)?.isSought === true
   }
 
@@ -247,14 +248,15 @@ export class Libp2pNetwork implements Network {
     void connection.finish()
     queueMicrotask(() => {
       if (wasUp) this.#events?.disconnected(peer, 'closed')
-      this.#release(connection)
+      this.#notifyDiallers(connection)
     })
   }
 
-  send(peer: string, plane: Plane, frame: Uint8Array): boolean {
-    const max = this.frameBytesMax[plane]
-    if (frame.length < 1 || frame.length > max) invariant(false, `a frame of ${plane} has 1 to ${max} bytes`)
-    return this.#connections.current(peer)?.send(plane, frame) ?? false
+  send(peer: string, channel: NetworkChannel, frame: Uint8Array): boolean {
+    const max = this.frameBytesMax[channel]
+    if (frame.length < 1 || frame.length > max)
+      invariant(false, `a frame of ${channel} has 1 to ${max} bytes`)
+    return this.#connections.current(peer)?.send(channel, frame) ?? false
   }
 
   /** Flushes queued frames, with a short timeout, and stops the network. */
@@ -302,7 +304,7 @@ export class Libp2pNetwork implements Network {
     })
     this.#listensAt = { ...wanted, port }
     const own = advertised(this.#options)
-    this.#addresses = own.length > 0 ? own : dialable(this.#listensAt)
+    this.#addresses = own.length > 0 ? own : dialableAddresses(this.#listensAt)
   }
 
   /** Returns undefined if local discovery is off or this node does not listen. */
@@ -312,7 +314,7 @@ export class Libp2pNetwork implements Network {
     if (local === undefined || endpoint === undefined || listen === undefined) return undefined
     return new Rendezvous(local, endpoint, {
       listen: at => this.#wire.listen(at),
-      tell: line => this.#refusals.addUnreachable(local, line),
+      warn: line => this.#rejections.addUnreachable(local, line),
     })
   }
 
@@ -320,44 +322,44 @@ export class Libp2pNetwork implements Network {
     const wasUp = this.#state === 'up'
     this.#state = 'over'
     this.#events = undefined
-    this.#looking?.cancel()
+    this.#silenceTimer?.cancel()
     for (const dialler of this.#diallers.values()) dialler.cancel()
     this.#diallers.clear()
     this.#attached.clear()
     if (!wasUp) return
-    const farewell = this.#options.lan?.stop()
-    await Promise.all([farewell, ...this.#connections.all.map(connection => connection.finish())])
+    const lanStopped = this.#options.lan?.stop()
+    await Promise.all([lanStopped, ...this.#connections.all.map(connection => connection.finish())])
     await this.#wire.stop()
   }
 
-  async #dial(endpoint: Endpoint, address: string, signal: AbortSignal): Promise<Dialled> {
-    await this.#dialSlots.enter()
+  async #dial(endpoint: Endpoint, address: string, signal: AbortSignal): Promise<DialResult> {
+    await this.#dialPermits.acquire()
     try {
       if (signal.aborted || this.#state !== 'up') return { kind: 'later' }
-      const dialled = await this.#connector.dial(this.#wire, endpoint, address, signal)
-      const isOver = signal.aborted || this.#state !== 'up'
-      return isOver || address !== this.#options.local || this.#rendezvous === undefined
-        ? dialled
-        : await this.#rendezvous.dialled(dialled)
+      const result = await this.#connector.dial(this.#wire, endpoint, address, signal)
+      const isCancelled = signal.aborted || this.#state !== 'up'
+      return isCancelled || address !== this.#options.local || this.#rendezvous === undefined
+        ? result
+        : await this.#rendezvous.onDialResult(result)
     } finally {
-      this.#dialSlots.leave()
+      this.#dialPermits.release()
     }
   }
 
-  #proven(connection: PeerConnection): PeerConnection {
+  #onAuthenticated(connection: PeerConnection): PeerConnection {
     if (this.#state === 'up') this.#connections.add(connection)
     else void connection.finish()
     return connection
   }
 
-  #take(connection: PeerConnection): void {
+  #activate(connection: PeerConnection): void {
     if (connection.state !== 'proven') return
-    const old = this.#connections.take(connection)
+    const old = this.#connections.makeCurrent(connection)
     connection.open(this.#limits.admissionMs)
     if (old !== undefined) old.fail('reset')
   }
 
-  #leave(connection: PeerConnection): void {
+  #discard(connection: PeerConnection): void {
     this.#connections.delete(connection)
     void connection.finish()
   }
@@ -373,19 +375,19 @@ export class Libp2pNetwork implements Network {
   }
 
   /** Notifies the peer's diallers of a lost connection, unless another connection has replaced it. */
-  #release(connection: PeerConnection): void {
+  #notifyDiallers(connection: PeerConnection): void {
     const { peer, upAt } = connection
     if (this.#connections.current(peer) !== undefined) return
     const dials = this.#attached.get(peer)
     this.#attached.delete(peer)
-    const stoodMs = upAt === 0 ? 0 : this.#ports.clock.monotonic() - upAt
-    for (const dial of dials ?? []) dial.ended(stoodMs)
+    const uptimeMs = upAt === 0 ? 0 : this.#ports.clock.monotonic() - upAt
+    for (const dial of dials ?? []) dial.ended(uptimeMs)
   }
 
-  #connectionHost(creditBytes: Readonly<Record<Plane, number>>): PeerConnectionHost {
-    const limits = (plane: Plane): PlaneLimits => ({
-      frameBytesMax: this.frameBytesMax[plane],
-      creditBytes: creditBytes[plane],
+  #connectionHost(creditBytes: Readonly<Record<NetworkChannel, number>>): PeerConnectionHost {
+    const limits = (channel: NetworkChannel): ChannelLimits => ({
+      frameBytesMax: this.frameBytesMax[channel],
+      creditBytes: creditBytes[channel],
     })
     return {
       limits: {
@@ -394,46 +396,49 @@ export class Libp2pNetwork implements Network {
         bulk: limits('bulk'),
         calls: limits('calls'),
       },
-      isUp: connection => {
+      onUp: connection => {
         connection.link.carryTopics()
         this.#events?.connected(connection.peer, connection.address)
       },
-      frame: (connection, plane, frame) => this.#events?.frame(connection.peer, plane, frame),
-      drained: (connection, plane) => this.#events?.drained(connection.peer, plane),
-      lost: (connection, why) => this.#lost(connection, why),
+      frame: (connection, channel, frame) => this.#events?.frame(connection.peer, channel, frame),
+      drained: (connection, channel) => this.#events?.drained(connection.peer, channel),
+      lost: (connection, why) => this.#onConnectionLost(connection, why),
     }
   }
 
-  #lost(connection: PeerConnection, why: DisconnectReason): void {
+  #onConnectionLost(connection: PeerConnection, why: DisconnectReason): void {
     this.#connections.delete(connection)
     if (connection.upAt !== 0) this.#events?.disconnected(connection.peer, why)
-    this.#release(connection)
+    this.#notifyDiallers(connection)
   }
 
-  async #useToken(claim: TokenClaim, peer: string): Promise<RefusalReason | undefined> {
+  async #useToken(claim: TokenClaim, peer: string): Promise<RejectionReason | undefined> {
     const now = this.#ports.clock.now()
     if (claim.expiresAt <= now) return 'token expired'
     return (await this.#usedTokens.use(claim, peer, now)) ? undefined : 'token used'
   }
 
-  async #gotSecrets(secrets: readonly string[]): Promise<void> {
+  async #adoptSecrets(secrets: readonly string[]): Promise<void> {
     const token = this.#token
     if (token === undefined || this.#keys !== undefined) return
     const mesh = { name: token.mesh, secrets }
-    this.#keys = await meshKeys(mesh)
+    this.#keys = await deriveMeshKeys(mesh)
     this.#options.gotSecret?.(mesh)
   }
 
-  #look(before: number): void {
-    this.#looking = this.#ports.clock.setTimer(wholeSecondWithin(LOOK_MS, before) - before, () => {
-      const now = this.#ports.clock.monotonic()
-      const wasAway = now - before > 2 * LOOK_MS
-      for (const connection of [...this.#connections.currents]) {
-        if (wasAway) connection.excuse(now)
-        else connection.look(now, this.#limits.silenceMs)
-      }
-      if (this.#state === 'up') this.#look(now)
-    })
+  #scheduleSilenceCheck(before: number): void {
+    this.#silenceTimer = this.#ports.clock.setTimer(
+      wholeSecondWithin(SILENCE_CHECK_INTERVAL_MS, before) - before,
+      () => {
+        const now = this.#ports.clock.monotonic()
+        const wasSuspended = now - before > 2 * SILENCE_CHECK_INTERVAL_MS
+        for (const connection of [...this.#connections.currents]) {
+          if (wasSuspended) connection.resetSilence(now)
+          else connection.checkSilence(now, this.#limits.silenceMs)
+        }
+        if (this.#state === 'up') this.#scheduleSilenceCheck(now)
+      },
+    )
   }
 }
 
@@ -465,7 +470,7 @@ async function listenEndpoint(text: string): Promise<Endpoint> {
 }
 
 /** A FIFO semaphore that admits `count` callers at a time. */
-class Slots {
+class Semaphore {
   #free: number
   readonly #waiting: (() => void)[] = []
 
@@ -473,7 +478,7 @@ class Slots {
     this.#free = count
   }
 
-  enter(): Promise<void> {
+  acquire(): Promise<void> {
     if (this.#free > 0) {
       this.#free--
       return Promise.resolve()
@@ -481,7 +486,7 @@ class Slots {
     return new Promise(resolve => this.#waiting.push(resolve))
   }
 
-  leave(): void {
+  release(): void {
     const next = this.#waiting.shift()
     if (next === undefined) this.#free++
     else next()

@@ -11,7 +11,7 @@ import { asCrypto, defaultCrypto, nodeCrypto } from '@chainsafe/libp2p-noise/cry
 /** The part of libp2p's TCP connection that is used. */
 interface SocketConnection {
   socket?: unknown
-  sendData(pieces: Iterable<Uint8Array> & { readonly byteLength: number }): {
+  sendData(chunks: Iterable<Uint8Array> & { readonly byteLength: number }): {
     readonly sentBytes: number
     readonly canSendMore: boolean
   }
@@ -21,29 +21,29 @@ interface SocketConnection {
  * Coalesces one turn's writes on the raw TCP connection. libp2p writes each message and its length prefix separately,
  * and each write costs a system call, a packet and a wake-up of the peer.
  */
-export function gatherWrites(raw: object): void {
+export function coalesceWrites(raw: object): void {
   const connection = raw as SocketConnection
   const { socket } = connection
   if (!(socket instanceof Socket)) throw new TypeError('the libp2p connection has no TCP socket')
-  let isGathering = false
+  let isCorked = false
   const release = (): void => {
-    isGathering = false
+    isCorked = false
     socket.uncork()
   }
-  connection.sendData = pieces => {
-    if (!isGathering) {
-      isGathering = true
+  connection.sendData = chunks => {
+    if (!isCorked) {
+      isCorked = true
       socket.cork()
       process.nextTick(release)
     }
-    for (const piece of pieces) socket.write(piece)
+    for (const chunk of chunks) socket.write(chunk)
     // Flush a full buffer before the turn ends. The kernel usually accepts all of the data immediately.
     if (socket.writableNeedDrain) {
       socket.uncork()
       socket.cork()
     }
     return {
-      sentBytes: pieces.byteLength,
+      sentBytes: chunks.byteLength,
       canSendMore: !socket.writableNeedDrain || socket.writableLength === 0,
     }
   }
@@ -81,7 +81,7 @@ export function noiseWithoutThrows(): ReturnType<typeof noise> {
     const encrypter = create(components)
     for (const side of ['secureInbound', 'secureOutbound'] as const) {
       const secure = encrypter[side].bind(encrypter)
-      encrypter[side] = (connection, options) => secure(connection, options).then(readLeanly)
+      encrypter[side] = (connection, options) => secure(connection, options).then(optimizeReads)
     }
     return encrypter
   }
@@ -96,7 +96,7 @@ interface NoiseStream {
 
 const TAG_BYTES = 16
 
-function readLeanly<T extends { readonly connection: object }>(secured: T): T {
+function optimizeReads<T extends { readonly connection: object }>(secured: T): T {
   const stream = secured.connection as NoiseStream
   const { decoder, handshake } = stream
   if (decoder === undefined || handshake === undefined) return secured
@@ -126,7 +126,7 @@ const ESTABLISHED = 3
  * every frame, which costs as much as the frame itself. If yamux's private fields change, this does nothing and a test
  * fails.
  */
-export function updateWindowRarely(raw: object): void {
+export function throttleWindowUpdates(raw: object): void {
   const window = raw as Partial<YamuxWindow>
   const update = window.sendWindowUpdate
   if (typeof update !== 'function' || typeof window.recvWindowCapacity !== 'number') return

@@ -19,12 +19,12 @@ import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import type { Random } from '../../ports/random.ts'
 import type { Endpoint } from './addresses.ts'
-import { type StrangerLimitOptions, StrangerLimits } from './handshake-limits.ts'
-import { gatherWrites, noiseWithoutThrows, updateWindowRarely } from './libp2p-tuning.ts'
+import { type HandshakeLimitOptions, HandshakeLimits } from './handshake-limits.ts'
+import { coalesceWrites, noiseWithoutThrows, throttleWindowUpdates } from './libp2p-tuning.ts'
 import { GOSSIP_PROTOCOL, type GossipConnection, type GossipStream, GossipTopics } from './pubsub.ts'
 
 /** Why a link ended: the peer or the network reset it, it timed out, or this side closed it. */
-export type LinkEnd = 'reset' | 'timeout' | 'closed'
+export type LinkCloseReason = 'reset' | 'timeout' | 'closed'
 
 interface ByteStreamEvents {
   data(bytes: Uint8Array): void
@@ -49,7 +49,7 @@ interface LinkEvents {
   /** The peer has opened a stream. */
   stream(protocol: string, stream: ByteStream): void
   /** Called once. */
-  closed(why: LinkEnd): void
+  closed(why: LinkCloseReason): void
 }
 
 /** An encrypted connection with a peer that has proven its id. */
@@ -70,7 +70,7 @@ export interface EncryptedLink {
   abort(): void
 }
 
-interface WireOptions extends StrangerLimitOptions {
+interface LinkTransportOptions extends HandshakeLimitOptions {
   /** The 32-byte seed of the private key, which determines the peer ID. */
   readonly seed: Uint8Array
   /** The protocols of streams that a peer may open. */
@@ -90,7 +90,7 @@ interface WireOptions extends StrangerLimitOptions {
 /** Why a dial failed. `self` means that this node dialled itself. */
 type LinkFailure = 'refused' | 'unreachable' | 'timeout' | 'rejected' | 'self'
 
-export interface Wire {
+export interface LinkTransport {
   readonly self: string
   readonly topics: GossipTopics
   start(inbound: (link: EncryptedLink) => void): Promise<void>
@@ -122,8 +122,8 @@ const FIRST_WINDOW_BYTES = 256 * 1024
 /** yamux pings to measure the round-trip time for window sizing. The first measurement is enough. */
 const PING_MS = 3_600_000
 
-export async function createWire(options: WireOptions): Promise<Wire> {
-  const strangers = new StrangerLimits(options)
+export async function createLinkTransport(options: LinkTransportOptions): Promise<LinkTransport> {
+  const handshakeLimits = new HandshakeLimits(options)
   const socketOptions = { keepAlive: true, keepAliveInitialDelay: options.keepAliveMs, noDelay: true }
   // Make `::` accept IPv4 too. libp2p forwards `ipv6Only` to Node, although its types omit the option.
   const listenOptions = { ...socketOptions, ipv6Only: false }
@@ -168,36 +168,41 @@ export async function createWire(options: WireOptions): Promise<Wire> {
     connectionGater: {
       denyDialMultiaddr: () => false,
       denyInboundConnection: raw => {
-        gatherWrites(raw)
-        return !strangers.enter(raw)
+        coalesceWrites(raw)
+        return !handshakeLimits.tryAccept(raw)
       },
       denyOutboundEncryptedConnection: (_, raw) => {
-        gatherWrites(raw)
-        strangers.watch(raw)
+        coalesceWrites(raw)
+        handshakeLimits.limitBytes(raw)
         return false
       },
     },
-    datastore: forgetful(),
+    datastore: nullDatastore(),
     services: { transports: ({ transportManager }) => transportManager },
     logger,
   })
   const topics = new GossipTopics({ peerId: node.peerId, privateKey, logger }, options.random)
-  return new Libp2pWire(node, strangers, topics, options)
+  return new Libp2pTransport(node, handshakeLimits, topics, options)
 }
 
-class Libp2pWire implements Wire {
+class Libp2pTransport implements LinkTransport {
   readonly self: string
   readonly #node: Libp2pNode
-  readonly #strangers: StrangerLimits
-  readonly #options: WireOptions
+  readonly #handshakeLimits: HandshakeLimits
+  readonly #options: LinkTransportOptions
   readonly topics: GossipTopics
   readonly #links = new Map<Libp2pConnection, Libp2pLink>()
 
-  constructor(node: Libp2pNode, strangers: StrangerLimits, topics: GossipTopics, options: WireOptions) {
+  constructor(
+    node: Libp2pNode,
+    handshakeLimits: HandshakeLimits,
+    topics: GossipTopics,
+    options: LinkTransportOptions,
+  ) {
     this.self = node.peerId.toString()
     this.topics = topics
     this.#node = node
-    this.#strangers = strangers
+    this.#handshakeLimits = handshakeLimits
     this.#options = options
   }
 
@@ -224,7 +229,7 @@ class Libp2pWire implements Wire {
     const { transports } = this.#node.services
     const before = new Set(transports.getListeners())
     try {
-      await transports.listen([multiaddr(textOf(endpoint))])
+      await transports.listen([multiaddr(multiaddrText(endpoint))])
     } catch (error) {
       // Remove the failed listener. Otherwise libp2p leaks one listener per attempt.
       for (const listener of transports.getListeners())
@@ -240,7 +245,7 @@ class Libp2pWire implements Wire {
   async dial(endpoint: Endpoint, signal: AbortSignal): Promise<EncryptedLink | LinkFailure> {
     try {
       // The peer ID is unknown until the connection is up. `force` prevents libp2p from reusing an existing connection.
-      const connection = await this.#node.dial(multiaddr(textOf(endpoint)), { signal, force: true })
+      const connection = await this.#node.dial(multiaddr(multiaddrText(endpoint)), { signal, force: true })
       return this.#links.get(connection) ?? 'rejected'
     } catch (error) {
       return signal.aborted ? 'timeout' : failureOf(error)
@@ -253,7 +258,7 @@ class Libp2pWire implements Wire {
   }
 
   #link(connection: Libp2pConnection): Libp2pLink {
-    const link = new Libp2pLink(connection, this.#strangers, this.topics, this.#options.closeMs)
+    const link = new Libp2pLink(connection, this.#handshakeLimits, this.topics, this.#options.closeMs)
     this.#links.set(connection, link)
     connection.addEventListener('close', ({ error }) => {
       this.#links.delete(connection)
@@ -268,18 +273,18 @@ class Libp2pLink implements EncryptedLink {
   readonly peer: string
   readonly remote: Endpoint
   readonly #connection: Libp2pConnection
-  readonly #strangers: StrangerLimits
+  readonly #handshakeLimits: HandshakeLimits
   readonly #topics: GossipTopics
   readonly #closeMs: number
   #events: LinkEvents | undefined
   /** Streams that were opened before `listen`; yamux limits their number. */
-  #early: [string, ByteStream][] = []
-  #end: LinkEnd | undefined
-  #isOurs = false
+  #earlyStreams: [string, ByteStream][] = []
+  #end: LinkCloseReason | undefined
+  #isClosedLocally = false
 
   constructor(
     connection: Libp2pConnection,
-    strangers: StrangerLimits,
+    handshakeLimits: HandshakeLimits,
     topics: GossipTopics,
     closeMs: number,
   ) {
@@ -288,7 +293,7 @@ class Libp2pLink implements EncryptedLink {
     const value = (...names: string[]): string => parts.find(({ name }) => names.includes(name))?.value ?? ''
     this.remote = { host: unmapped(value('ip4', 'ip6')), port: Number(value('tcp')) }
     this.#connection = connection
-    this.#strangers = strangers
+    this.#handshakeLimits = handshakeLimits
     this.#topics = topics
     this.#closeMs = closeMs
   }
@@ -296,8 +301,8 @@ class Libp2pLink implements EncryptedLink {
   listen(events: LinkEvents): void {
     this.#events = events
     queueMicrotask(() => {
-      for (const [protocol, stream] of this.#early.splice(0)) events.stream(protocol, stream)
-      if (this.#end !== undefined) this.#tellEnd(this.#end)
+      for (const [protocol, stream] of this.#earlyStreams.splice(0)) events.stream(protocol, stream)
+      if (this.#end !== undefined) this.#emitClosed(this.#end)
     })
   }
 
@@ -306,7 +311,7 @@ class Libp2pLink implements EncryptedLink {
   }
 
   admit(): void {
-    this.#strangers.admit(this.#connection)
+    this.#handshakeLimits.admit(this.#connection)
   }
 
   carryTopics(): void {
@@ -314,7 +319,7 @@ class Libp2pLink implements EncryptedLink {
   }
 
   async close(): Promise<void> {
-    this.#isOurs = true
+    this.#isClosedLocally = true
     try {
       await this.#connection.close({ signal: AbortSignal.timeout(this.#closeMs) })
     } catch {
@@ -323,21 +328,21 @@ class Libp2pLink implements EncryptedLink {
   }
 
   abort(): void {
-    this.#isOurs = true
+    this.#isClosedLocally = true
     this.#connection.abort(new Error('this node closed the connection'))
   }
 
   opened(protocol: string, stream: ByteStream): void {
-    if (this.#events === undefined) this.#early.push([protocol, stream])
+    if (this.#events === undefined) this.#earlyStreams.push([protocol, stream])
     else this.#events.stream(protocol, stream)
   }
 
   ended(error: unknown): void {
-    this.#end ??= this.#isOurs ? 'closed' : isTimeout(error) ? 'timeout' : 'reset'
-    if (this.#events !== undefined) this.#tellEnd(this.#end)
+    this.#end ??= this.#isClosedLocally ? 'closed' : isTimeout(error) ? 'timeout' : 'reset'
+    if (this.#events !== undefined) this.#emitClosed(this.#end)
   }
 
-  #tellEnd(why: LinkEnd): void {
+  #emitClosed(why: LinkCloseReason): void {
     const events = this.#events
     this.#events = { stream: (_, stream) => stream.close(), closed: () => {} }
     events?.closed(why)
@@ -349,7 +354,7 @@ class Libp2pStream implements ByteStream {
 
   constructor(raw: Stream) {
     this.#raw = raw
-    updateWindowRarely(raw)
+    throttleWindowUpdates(raw)
   }
 
   get isFull(): boolean {
@@ -358,24 +363,24 @@ class Libp2pStream implements ByteStream {
 
   listen(events: ByteStreamEvents): void {
     const raw = this.#raw
-    let isOver = false
-    const over = (): void => {
-      if (isOver) return
-      isOver = true
+    let isClosed = false
+    const onClose = (): void => {
+      if (isClosed) return
+      isClosed = true
       events.closed()
     }
     // Subscribe to data before checking for a close, because a closed stream may still have buffered data.
     raw.addEventListener('message', ({ data }) => {
-      if (isOver) return
+      if (isClosed) return
       if (data instanceof Uint8Array) events.data(data)
       else for (const part of data) events.data(part)
     })
     raw.addEventListener('drain', () => {
-      if (!isOver) events.drain()
+      if (!isClosed) events.drain()
     })
-    raw.addEventListener('close', over)
-    raw.addEventListener('remoteCloseWrite', over)
-    if (raw.status !== 'open' || raw.remoteWriteStatus !== 'writable') setImmediate(over)
+    raw.addEventListener('close', onClose)
+    raw.addEventListener('remoteCloseWrite', onClose)
+    if (raw.status !== 'open' || raw.remoteWriteStatus !== 'writable') setImmediate(onClose)
   }
 
   send(bytes: Uint8Array): void {
@@ -393,7 +398,7 @@ class Libp2pStream implements ByteStream {
   }
 }
 
-function textOf({ host, port }: Endpoint): string {
+function multiaddrText({ host, port }: Endpoint): string {
   return `/${host.includes(':') ? 'ip6' : 'ip4'}/${host}/tcp/${port}`
 }
 
@@ -442,16 +447,16 @@ export function listenError(error: unknown): string {
 }
 
 type Libp2pLog = ReturnType<NonNullable<Libp2pOptions['logger']>['forComponent']>
-const nothing = (): void => {}
+const noop = (): void => {}
 const SILENT: Libp2pLog = Object.assign(() => {}, {
   enabled: false,
-  error: nothing,
-  trace: nothing,
+  error: noop,
+  trace: noop,
   newScope: (): Libp2pLog => SILENT,
 })
 
 /** Creates a datastore that discards everything, so that records of past peers do not accumulate. */
-function forgetful(): NonNullable<Libp2pOptions['datastore']> {
+function nullDatastore(): NonNullable<Libp2pOptions['datastore']> {
   const notFound = (): never => {
     throw Object.assign(new Error('nothing is kept'), { name: 'NotFoundError' })
   }
@@ -460,11 +465,11 @@ function forgetful(): NonNullable<Libp2pOptions['datastore']> {
     put: (key: unknown) => key,
     get: notFound,
     has: () => false,
-    delete: nothing,
+    delete: noop,
     putMany: none,
     getMany: none,
     deleteMany: none,
-    batch: () => ({ put: nothing, delete: nothing, commit: async () => {} }),
+    batch: () => ({ put: noop, delete: noop, commit: async () => {} }),
     query: none,
     queryKeys: none,
   }

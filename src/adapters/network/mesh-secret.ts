@@ -33,7 +33,7 @@ const KEY_BYTES = 32
 const SCRYPT = { N: 32_768, r: 8, p: 1, maxmem: 64 * 1024 * 1024 }
 
 /** Parses a MESH_SECRET file. Throws if the file is malformed, with code INVALID for an invalid secret. */
-export function accessIn(text: string): MeshAccess {
+export function parseMeshAccess(text: string): MeshAccess {
   const { mesh, secrets } = JSON.parse(text) as { mesh: unknown; secrets: unknown }
   if (typeof mesh !== 'string' || !Array.isArray(secrets) || secrets.length === 0)
     throw new Error('unexpected format')
@@ -41,12 +41,12 @@ export function accessIn(text: string): MeshAccess {
   return { name: mesh, secrets: secrets as string[] }
 }
 
-export function freshSecret(): string {
+export function generateSecret(): string {
   return randomBytes(32).toString('base64url')
 }
 
 /** Rejects with INVALID for an invalid name or secret. */
-export async function meshKeys({ name, secrets }: MeshAccess): Promise<MeshKeys> {
+export async function deriveMeshKeys({ name, secrets }: MeshAccess): Promise<MeshKeys> {
   checkName(name)
   if (secrets.length > SECRETS_MAX) {
     throw invalid(
@@ -56,7 +56,7 @@ export async function meshKeys({ name, secrets }: MeshAccess): Promise<MeshKeys>
   }
   for (const secret of secrets) checkSecret(secret)
   const keys: Uint8Array[] = []
-  for (const secret of secrets) keys.push(await derived(secret, name))
+  for (const secret of secrets) keys.push(await deriveKey(secret, name))
   return { name, nameHash: hashOf('carillon mesh', Buffer.from(name)), secrets, keys }
 }
 
@@ -80,7 +80,7 @@ function invalid(field: string, rest: string): CarillonError {
   return new CarillonError('INVALID', `${field} is ${rest}.`, { field })
 }
 
-function derived(secret: string, name: string): Promise<Uint8Array> {
+function deriveKey(secret: string, name: string): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
     scrypt(secret, `carillon mesh ${name}`, KEY_BYTES, SCRYPT, (error, key) =>
       error === null ? resolve(key) : reject(error),
@@ -91,22 +91,22 @@ function derived(secret: string, name: string): Promise<Uint8Array> {
 /** Computes SHA-256 over the parts. Each part is length-prefixed, so different lists never produce the same input. */
 export function hashOf(label: string, ...parts: readonly Uint8Array[]): Uint8Array {
   const hash = createHash('sha256')
-  for (const part of [Buffer.from(label), ...parts]) hash.update(lengthOf(part)).update(part)
+  for (const part of [Buffer.from(label), ...parts]) hash.update(lengthPrefix(part)).update(part)
   return hash.digest()
 }
 
 /** Computes an HMAC over the parts, which proves possession of the key. */
 export function proofOf(key: Uint8Array, label: string, ...parts: readonly Uint8Array[]): Uint8Array {
   const proof = createHmac('sha256', key)
-  for (const part of [Buffer.from(label), ...parts]) proof.update(lengthOf(part)).update(part)
+  for (const part of [Buffer.from(label), ...parts]) proof.update(lengthPrefix(part)).update(part)
   return proof.digest()
 }
 
-export function isSame(a: Uint8Array, b: Uint8Array): boolean {
+export function constantTimeEqual(a: Uint8Array, b: Uint8Array): boolean {
   return a.length === b.length && timingSafeEqual(a, b)
 }
 
-function lengthOf(part: Uint8Array): Uint8Array {
+function lengthPrefix(part: Uint8Array): Uint8Array {
   const length = Buffer.alloc(4)
   length.writeUInt32BE(part.length)
   return length

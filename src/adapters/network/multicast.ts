@@ -39,8 +39,8 @@ type MdnsResponder = ReturnType<typeof makeResponder>
 export class Multicast {
   readonly #options: MulticastOptions
   readonly #events: MulticastEvents
-  readonly #open = new Map<string, MdnsResponder>()
-  readonly #told = new Set<string>()
+  readonly #responders = new Map<string, MdnsResponder>()
+  readonly #reportedErrors = new Set<string>()
   #interfaces: readonly Interface[] = []
 
   constructor(events: MulticastEvents, options: Partial<MulticastOptions> = {}) {
@@ -52,20 +52,21 @@ export class Multicast {
   look(): void {
     this.#interfaces = this.#options.interfaces().slice(0, INTERFACES_MAX)
     const addresses = new Set(this.#interfaces.map(({ address }) => address))
-    for (const address of this.#open.keys()) if (!addresses.has(address)) this.#close(address)
-    for (const address of addresses) if (!this.#open.has(address)) this.#listen(address)
+    for (const address of this.#responders.keys()) if (!addresses.has(address)) this.#close(address)
+    for (const address of addresses) if (!this.#responders.has(address)) this.#listen(address)
   }
 
   query(packet: object): void {
-    for (const [address, responder] of this.#open)
-      this.#guard(address, () => responder.query(packet, this.#sent(address)))
+    for (const [address, responder] of this.#responders)
+      this.#guard(address, () => responder.query(packet, this.#sendCallback(address)))
   }
 
   /** Sends a response on each interface for which `packetFor` returns a packet. */
   respond(packetFor: (address: string) => object | undefined): void {
-    for (const [address, responder] of this.#open) {
+    for (const [address, responder] of this.#responders) {
       const packet = packetFor(address)
-      if (packet !== undefined) this.#guard(address, () => responder.respond(packet, this.#sent(address)))
+      if (packet !== undefined)
+        this.#guard(address, () => responder.respond(packet, this.#sendCallback(address)))
     }
   }
 
@@ -73,7 +74,7 @@ export class Multicast {
   async stop(): Promise<void> {
     // One event loop turn is enough to send a datagram, unless its socket is still being bound.
     await new Promise(resolve => setImmediate(resolve))
-    for (const address of [...this.#open.keys()]) this.#close(address)
+    for (const address of [...this.#responders.keys()]) this.#close(address)
   }
 
   #listen(address: string): void {
@@ -81,56 +82,56 @@ export class Multicast {
     this.#guard(address, () => {
       const socket = createSocket({ type: 'udp4', reuseAddr: true })
       // The package calls these as the socket opens, where an exception would be uncaught.
-      socket.setMulticastTTL = quiet(socket.setMulticastTTL.bind(socket))
-      socket.setMulticastLoopback = quiet(socket.setMulticastLoopback.bind(socket))
+      socket.setMulticastTTL = ignoringErrors(socket.setMulticastTTL.bind(socket))
+      socket.setMulticastLoopback = ignoringErrors(socket.setMulticastLoopback.bind(socket))
       // A socket bound to the address of an interface would receive no multicast.
       const responder = makeResponder({ socket, interface: address, bind: '0.0.0.0', port })
-      this.#open.set(address, responder)
-      const isOurs = (): boolean => this.#open.get(address) === responder
+      this.#responders.set(address, responder)
+      const isCurrent = (): boolean => this.#responders.get(address) === responder
       responder.on('query', packet => {
-        if (isOurs()) this.#events.query(packet)
+        if (isCurrent()) this.#events.query(packet)
       })
       responder.on('response', (packet, from) => {
-        if (isOurs() && this.#isNear(from)) this.#events.response(packet, from.address)
+        if (isCurrent() && this.#isValidSource(from)) this.#events.response(packet, from.address)
       })
       responder.on('error', error => {
-        if (isOurs()) this.#failed(address, error)
+        if (isCurrent()) this.#onSocketError(address, error)
       })
       responder.on('warning', error => {
         // The package also warns about invalid packets. Report only system errors, which have a code.
-        if (isOurs() && codeOf(error) !== undefined) this.#tell(address, error)
+        if (isCurrent() && codeOf(error) !== undefined) this.#reportError(address, error)
       })
     })
   }
 
   /** A valid response comes from the local subnet and from the mDNS port (RFC 6762, sections 6 and 11). */
-  #isNear({ address, port }: RemoteInfo): boolean {
+  #isValidSource({ address, port }: RemoteInfo): boolean {
     return port === this.#options.port && this.#interfaces.some(each => isOnLink(address, each))
   }
 
-  #sent(address: string): (error?: Error | null) => void {
+  #sendCallback(address: string): (error?: Error | null) => void {
     return error => {
-      if (error !== undefined && error !== null) this.#tell(address, error)
+      if (error !== undefined && error !== null) this.#reportError(address, error)
     }
   }
 
   /** Reports the error and closes the unusable socket. */
-  #failed(address: string, error: unknown): void {
-    this.#tell(address, error)
+  #onSocketError(address: string, error: unknown): void {
+    this.#reportError(address, error)
     this.#close(address)
   }
 
-  #tell(address: string, error: unknown): void {
+  #reportError(address: string, error: unknown): void {
     const why = codeOf(error) ?? String(error)
     const key = `${address} ${why}`
-    if (this.#told.has(key) || this.#told.size >= 4 * INTERFACES_MAX) return
-    this.#told.add(key)
+    if (this.#reportedErrors.has(key) || this.#reportedErrors.size >= 4 * INTERFACES_MAX) return
+    this.#reportedErrors.add(key)
     this.#events.failed(address, why)
   }
 
   #close(address: string): void {
-    const responder = this.#open.get(address)
-    this.#open.delete(address)
+    const responder = this.#responders.get(address)
+    this.#responders.delete(address)
     try {
       responder?.destroy()
     } catch {
@@ -142,7 +143,7 @@ export class Multicast {
     try {
       act()
     } catch (error) {
-      this.#failed(address, error)
+      this.#onSocketError(address, error)
     }
   }
 }
@@ -166,7 +167,7 @@ function bitsOf(address: string): number {
   return address.split('.').reduce((bits, part) => (bits << 8) | Number(part), 0)
 }
 
-function quiet<Value, Result>(act: (value: Value) => Result): (value: Value) => Result {
+function ignoringErrors<Value, Result>(act: (value: Value) => Result): (value: Value) => Result {
   return value => {
     try {
       return act(value)

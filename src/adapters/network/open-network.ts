@@ -12,20 +12,20 @@ import {
   DATABASE,
   type Endpoint,
   endpointText,
-  type Finder,
   isLocal,
   isMdns,
   type Lan,
   OTHERS_IN_DATABASE,
+  type PeerFinder,
   parseAddress,
   resolve,
 } from './addresses.ts'
-import { type Credentials, freshNodeKey } from './credentials.ts'
+import { type Credentials, generateNodeKey } from './credentials.ts'
 import { readToken } from './join-token.ts'
-import { freshSecret, type MeshAccess } from './mesh-secret.ts'
+import { generateSecret, type MeshAccess } from './mesh-secret.ts'
 
 /** How a node or a client joins the mesh. */
-export interface EntrySettings {
+export interface JoinSettings {
   readonly join: readonly string[]
   /** A join token, instead of a secret and addresses. */
   readonly token: string | undefined
@@ -35,7 +35,7 @@ export interface EntrySettings {
   readonly secrets: readonly string[] | undefined
 }
 
-export interface NetworkSettings extends EntrySettings {
+export interface NetworkSettings extends JoinSettings {
   /** The address to listen on. If undefined, the network makes only outbound connections. */
   readonly listen: string | undefined
   readonly advertise: string | undefined
@@ -66,10 +66,10 @@ export interface OpenedNetwork {
   readonly makeToken: (ttlMs: number | undefined) => string
 }
 
-const NAME = 'carillon'
+const DEFAULT_MESH_NAME = 'carillon'
 
 /** The persistent storage available to the network. Clients and in-memory nodes have none. */
-export interface NetworkKeeping {
+export interface NetworkStorage {
   readonly credentials?: Credentials | undefined
   /** Set if the node's store is in a database. */
   readonly database?: SharedDatabase | undefined
@@ -84,7 +84,7 @@ export interface NetworkKeeping {
  */
 export async function openNetwork(
   settings: NetworkSettings,
-  { credentials, database, isOfMesh }: NetworkKeeping,
+  { credentials, database, isOfMesh }: NetworkStorage,
   refused: (code: string, line: string, byThem?: boolean, peer?: string) => void,
 ): Promise<OpenedNetwork> {
   const { listen, advertise, movesPort } = settings
@@ -94,11 +94,11 @@ export async function openNetwork(
       `The other nodes communicate through the database, and all nodes must use the same transport. Start this node with listen: '${DATABASE}' too, or stop the other nodes first.`,
       { field: 'listen' },
     )
-  const isFounded = (await database?.isFounded()) === true
+  const isFounded = (await database?.isBootstrapped()) === true
   const known = settings.secrets === undefined ? await credentials?.access() : undefined
   const token = known === undefined ? settings.token : undefined
-  const mesh = known ?? (token === undefined ? await accessOf(settings, credentials) : undefined)
-  const key = (await credentials?.nodeKey()) ?? freshNodeKey()
+  const mesh = known ?? (token === undefined ? await resolveMeshAccess(settings, credentials) : undefined)
+  const key = (await credentials?.nodeKey()) ?? generateNodeKey()
   const isOnlyWay = settings.join.length === 0 && (await database?.isCopy()) === true
   const { Libp2pNetwork } = await import('./libp2p-network.ts')
   const network = await Libp2pNetwork.open(
@@ -113,9 +113,9 @@ export async function openNetwork(
       local: settings.join.find(isLocal),
       lan:
         mesh !== undefined && settings.join.some(isMdns)
-          ? await lanOf(mesh.name, line => refused('UNREACHABLE', line))
+          ? await createLanDiscovery(mesh.name, line => refused('UNREACHABLE', line))
           : undefined,
-      database: database && { ...finderIn(database), isOnlyWay },
+      database: database && { ...createDatabaseFinder(database), isOnlyWay },
       usedTokens: credentials?.usedTokens,
       refused: ({ code, line, byThem, peer }) => refused(code, line, byThem, peer),
       gotSecret: access =>
@@ -124,8 +124,8 @@ export async function openNetwork(
   )
   // Even a redeemed token supplies the addresses of its issuer.
   const given = settings.token === undefined ? settings.join : readToken(settings.token).addresses
-  const isOfHost = settings.expect === undefined && given.every(isLocal)
-  const isAwaited = database?.awaitedMesh()
+  const isLocalOnly = settings.expect === undefined && given.every(isLocal)
+  const isAwaited = database?.trackBootstrapWaiters()
   const entry = isFounded
     ? // A new member joins only its database's mesh and ignores other `join` addresses.
       {
@@ -136,7 +136,7 @@ export async function openNetwork(
     : {
         join: given,
         expect: settings.expect,
-        foundsAlone: isAwaited ?? (isOfHost ? () => network.isAtRendezvous : undefined),
+        foundsAlone: isAwaited ?? (isLocalOnly ? () => network.isAtRendezvous : undefined),
       }
   return {
     network,
@@ -147,7 +147,7 @@ export async function openNetwork(
 }
 
 /** Discovers peers through the database. Reuses the last result while the database is unreachable. */
-function finderIn(database: SharedDatabase): Finder {
+function createDatabaseFinder(database: SharedDatabase): PeerFinder {
   let endpoints: readonly Endpoint[] = []
   const find = async (): Promise<readonly Endpoint[]> => {
     const addresses = await database.addresses()
@@ -162,18 +162,18 @@ function finderIn(database: SharedDatabase): Finder {
 }
 
 /** The multicast code is loaded only if `join` names mdns. */
-async function lanOf(name: string, tell: (line: string) => void): Promise<Lan> {
+async function createLanDiscovery(name: string, warn: (line: string) => void): Promise<Lan> {
   const [{ MdnsLan }, { Multicast }] = await Promise.all([import('./lan.ts'), import('./multicast.ts')])
   const ports = { clock: new SystemClock(), random: new SystemRandom() }
-  return new MdnsLan({ ...ports, multicast: events => new Multicast(events) }, { name, tell })
+  return new MdnsLan({ ...ports, multicast: events => new Multicast(events) }, { name, warn })
 }
 
 /** Returns the configured secrets. Generates a secret if there is none and this node bootstraps the mesh. */
-async function accessOf(
+async function resolveMeshAccess(
   settings: NetworkSettings,
   credentials: Credentials | undefined,
 ): Promise<MeshAccess> {
-  const { name = NAME, secrets, join } = settings
+  const { name = DEFAULT_MESH_NAME, secrets, join } = settings
   if (secrets !== undefined) return { name, secrets }
   if (join.length > 0) {
     const what = join.some(each => isLocal(each) || isMdns(each))
@@ -185,6 +185,6 @@ async function accessOf(
       { field: 'mesh.secret' },
     )
   }
-  const access = { name, secrets: [freshSecret()] }
+  const access = { name, secrets: [generateSecret()] }
   return (await credentials?.keep(access)) ?? access
 }

@@ -1,10 +1,10 @@
 /** Options and limits of the network, with their defaults. */
 
-import type { Plane } from '../../ports/network.ts'
+import type { NetworkChannel } from '../../ports/network.ts'
 import type { DatabaseFinder, Lan } from './addresses.ts'
 import type { UsedTokenStore } from './join-token.ts'
 import type { MeshAccess } from './mesh-secret.ts'
-import type { ConnectionRefusal } from './refusals.ts'
+import type { ConnectionRejection } from './refusals.ts'
 
 export interface Libp2pNetworkOptions {
   /** The 32-byte seed of the node's private key (see credentials.ts). */
@@ -31,11 +31,11 @@ export interface Libp2pNetworkOptions {
   /** Persists redeemed join tokens. If omitted, a restart makes unexpired tokens redeemable again. */
   readonly usedTokens?: UsedTokenStore | undefined
   /** Called when either side rejects a connection, at most once a minute per address and code. */
-  readonly refused?: ((refusal: ConnectionRefusal) => void) | undefined
+  readonly refused?: ((refusal: ConnectionRejection) => void) | undefined
   /** Called with the secrets obtained through a join token. The caller must store them, because the token is spent. */
   readonly gotSecret?: ((mesh: MeshAccess) => void) | undefined
-  readonly frameBytesMax?: Readonly<Record<Plane, number>> | undefined
-  readonly creditBytes?: Readonly<Record<Plane, number>> | undefined
+  readonly frameBytesMax?: Readonly<Record<NetworkChannel, number>> | undefined
+  readonly creditBytes?: Readonly<Record<NetworkChannel, number>> | undefined
   readonly limits?: Partial<NetworkLimits> | undefined
 }
 
@@ -90,7 +90,7 @@ export const CREDIT_BYTES = {
   calls: 4_194_304,
 } as const
 /** Bytes that a peer may send before admission. Noise and yamux need about 700 bytes, and admission up to 1 KiB. */
-export const STRANGER_BYTES_MAX = 4096
+export const UNAUTHENTICATED_BYTES_MAX = 4096
 /**
  * Maximum unacknowledged bytes per channel. A larger window is faster on high-latency links, but lets a busy channel
  * delay the others more.

@@ -5,24 +5,29 @@
  */
 
 import type { Clock, Timer } from '../../ports/clock.ts'
-import type { DisconnectReason, Plane } from '../../ports/network.ts'
+import type { DisconnectReason, NetworkChannel } from '../../ports/network.ts'
 import type { ConnectionHello } from './admission-messages.ts'
-import type { ByteStream, EncryptedLink, LinkEnd } from './libp2p.ts'
-import { type PlaneLimits, PlaneStream } from './plane-stream.ts'
+import type { ByteStream, EncryptedLink, LinkCloseReason } from './libp2p.ts'
+import { type ChannelLimits, ChannelStream } from './plane-stream.ts'
 
 /** The channels in order of write priority. */
-export const PLANES = ['liveness', 'replication', 'bulk', 'calls'] as const satisfies readonly Plane[]
+export const CHANNELS_BY_PRIORITY = [
+  'liveness',
+  'replication',
+  'bulk',
+  'calls',
+] as const satisfies readonly NetworkChannel[]
 
 export interface PeerConnectionHost {
-  readonly limits: Readonly<Record<Plane, PlaneLimits>>
-  isUp(connection: PeerConnection): void
-  frame(connection: PeerConnection, plane: Plane, frame: Uint8Array): void
-  drained(connection: PeerConnection, plane: Plane): void
+  readonly limits: Readonly<Record<NetworkChannel, ChannelLimits>>
+  onUp(connection: PeerConnection): void
+  frame(connection: PeerConnection, channel: NetworkChannel, frame: Uint8Array): void
+  drained(connection: PeerConnection, channel: NetworkChannel): void
   /** Called once when the connection fails. It is not called after `finish`. */
   lost(connection: PeerConnection, why: DisconnectReason): void
 }
 
-interface ConnectionFacts {
+interface ConnectionInfo {
   /** The connection ID, which is the same on both sides. */
   readonly id: string
   /** The dialled address, or undefined for an inbound connection. */
@@ -40,24 +45,24 @@ export class PeerConnection {
   upAt = 0
   readonly #clock: Clock
   readonly #host: PeerConnectionHost
-  readonly #planes = new Map<Plane, PlaneStream>()
-  readonly #ready = new Set<Plane>()
+  readonly #channels = new Map<NetworkChannel, ChannelStream>()
+  readonly #ready = new Set<NetworkChannel>()
   /** Frames that arrived before this side was up. The peer's credit bounds their size. */
-  #held: { readonly plane: Plane; readonly frame: Uint8Array }[] = []
-  #opening: Timer | undefined
-  #heardAt: number
+  #earlyFrames: { readonly plane: NetworkChannel; readonly frame: Uint8Array }[] = []
+  #openTimer: Timer | undefined
+  #lastReceivedAt: number
   /** The total of bytes sent at the time when data last arrived from the peer. */
   #sentBytes = 0
-  #askedAt: number | undefined
+  #pingedAt: number | undefined
 
-  constructor(link: EncryptedLink, facts: ConnectionFacts, clock: Clock, host: PeerConnectionHost) {
+  constructor(link: EncryptedLink, facts: ConnectionInfo, clock: Clock, host: PeerConnectionHost) {
     this.id = facts.id
     this.address = facts.address
     this.peer = link.peer
     this.link = link
     this.#clock = clock
     this.#host = host
-    this.#heardAt = clock.monotonic()
+    this.#lastReceivedAt = clock.monotonic()
   }
 
   /** Activates the connection, which fails unless all channels open within `withinMs`. */
@@ -65,58 +70,59 @@ export class PeerConnection {
     if (this.state !== 'proven') return
     this.state = 'opening'
     this.link.admit()
-    this.#opening = this.#clock.setTimer(withinMs, () => {
+    this.#openTimer = this.#clock.setTimer(withinMs, () => {
       if (this.state === 'opening') this.fail('timeout')
     })
   }
 
-  attach(plane: Plane, stream: ByteStream): void {
+  attach(channel: NetworkChannel, stream: ByteStream): void {
     if (this.state === 'over') return
-    if (this.#planes.has(plane)) {
+    if (this.#channels.has(channel)) {
       this.fail('closed')
       return
     }
-    const limits = this.#host.limits[plane]
-    const made = new PlaneStream(stream, limits, {
-      isReady: () => this.#isReady(plane),
-      frame: frame => this.#frame(plane, frame),
-      drained: () => this.#host.drained(this, plane),
-      heard: () => this.#heard(),
+    const limits = this.#host.limits[channel]
+    const channelStream = new ChannelStream(stream, limits, {
+      onReady: () => this.#onChannelReady(channel),
+      frame: frame => this.#onFrame(channel, frame),
+      drained: () => this.#host.drained(this, channel),
+      onActivity: () => this.#onActivity(),
       // Defer the failure, so that a closing link can report its more specific reason first.
       ended: why => {
         if (why === 'corrupt') this.fail('closed')
         else queueMicrotask(() => this.fail('reset'))
       },
     })
-    this.#planes.set(plane, made)
-    if (this.#planes.size === PLANES.length) for (const each of PLANES) this.#planes.get(each)?.start()
+    this.#channels.set(channel, channelStream)
+    if (this.#channels.size === CHANNELS_BY_PRIORITY.length)
+      for (const each of CHANNELS_BY_PRIORITY) this.#channels.get(each)?.start()
   }
 
-  send(plane: Plane, frame: Uint8Array): boolean {
-    return this.state === 'up' && (this.#planes.get(plane)?.send(frame) ?? false)
+  send(channel: NetworkChannel, frame: Uint8Array): boolean {
+    return this.state === 'up' && (this.#channels.get(channel)?.send(frame) ?? false)
   }
 
-  linkEnded(why: LinkEnd): void {
+  linkEnded(why: LinkCloseReason): void {
     this.fail(why)
   }
 
   /** Pings or disconnects a silent peer. `now` is monotonic. */
-  look(now: number, patienceMs: number): void {
+  checkSilence(now: number, silenceMs: number): void {
     if (this.state !== 'up') return
-    const isSilent = now - this.#heardAt >= patienceMs && this.#allSentBytes() > this.#sentBytes
+    const isSilent = now - this.#lastReceivedAt >= silenceMs && this.#allSentBytes() > this.#sentBytes
     if (!isSilent) return
-    if (this.#askedAt === undefined) {
-      this.#askedAt = now
-      this.#planes.get('liveness')?.ping()
-    } else if (now - this.#askedAt >= patienceMs) {
+    if (this.#pingedAt === undefined) {
+      this.#pingedAt = now
+      this.#channels.get('liveness')?.ping()
+    } else if (now - this.#pingedAt >= silenceMs) {
       this.fail('timeout')
     }
   }
 
   /** Restarts the silence timeout after this process was suspended. */
-  excuse(now: number): void {
-    this.#heardAt = now
-    this.#askedAt = undefined
+  resetSilence(now: number): void {
+    this.#lastReceivedAt = now
+    this.#pingedAt = undefined
   }
 
   /** Aborts the connection and notifies the host. */
@@ -130,42 +136,42 @@ export class PeerConnection {
   /** Flushes pending data and closes the connection without notifying the host. */
   async finish(): Promise<void> {
     if (this.state === 'over') return
-    for (const plane of PLANES) this.#planes.get(plane)?.flush()
+    for (const channel of CHANNELS_BY_PRIORITY) this.#channels.get(channel)?.flush()
     this.#end()
     await this.link.close()
   }
 
   #end(): void {
     this.state = 'over'
-    this.#opening?.cancel()
-    this.#held = []
-    for (const plane of this.#planes.values()) plane.stop()
+    this.#openTimer?.cancel()
+    this.#earlyFrames = []
+    for (const channel of this.#channels.values()) channel.stop()
   }
 
-  #isReady(plane: Plane): void {
-    this.#ready.add(plane)
-    if (this.#ready.size < PLANES.length || this.state !== 'opening') return
+  #onChannelReady(channel: NetworkChannel): void {
+    this.#ready.add(channel)
+    if (this.#ready.size < CHANNELS_BY_PRIORITY.length || this.state !== 'opening') return
     this.state = 'up'
     this.upAt = this.#clock.monotonic()
-    this.#opening?.cancel()
-    this.#host.isUp(this)
-    for (const { plane: on, frame } of this.#held.splice(0)) this.#frame(on, frame)
+    this.#openTimer?.cancel()
+    this.#host.onUp(this)
+    for (const { plane: on, frame } of this.#earlyFrames.splice(0)) this.#onFrame(on, frame)
   }
 
-  #frame(plane: Plane, frame: Uint8Array): void {
-    if (this.state === 'up') this.#host.frame(this, plane, frame)
-    else if (this.state === 'opening') this.#held.push({ plane, frame })
+  #onFrame(channel: NetworkChannel, frame: Uint8Array): void {
+    if (this.state === 'up') this.#host.frame(this, channel, frame)
+    else if (this.state === 'opening') this.#earlyFrames.push({ plane: channel, frame })
   }
 
-  #heard(): void {
-    this.#heardAt = this.#clock.monotonic()
-    this.#askedAt = undefined
+  #onActivity(): void {
+    this.#lastReceivedAt = this.#clock.monotonic()
+    this.#pingedAt = undefined
     this.#sentBytes = this.#allSentBytes()
   }
 
   #allSentBytes(): number {
     let bytes = 0
-    for (const plane of this.#planes.values()) bytes += plane.sentBytes
+    for (const channel of this.#channels.values()) bytes += channel.sentBytes
     return bytes
   }
 }

@@ -8,21 +8,21 @@
 
 import { CorruptBytes } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
-import { creditFrame, emptyFrame, FRAME_HEAD_BYTES, FrameDecoder, writeHead } from './frames.ts'
+import { creditFrame, emptyFrame, FRAME_HEADER_BYTES, FrameDecoder, writeFrameHeader } from './frames.ts'
 import type { ByteStream } from './libp2p.ts'
 
-interface PlaneHost {
+interface ChannelHost {
   /** The peer has granted its first credit. Called once. */
-  isReady(): void
+  onReady(): void
   frame(frame: Uint8Array): void
   drained(): void
   /** Called whenever bytes arrive. */
-  heard(): void
+  onActivity(): void
   /** The stream closed, or is corrupt. Called once. */
   ended(why: 'lost' | 'corrupt'): void
 }
 
-export interface PlaneLimits {
+export interface ChannelLimits {
   readonly frameBytesMax: number
   /** Bytes that the peer may send before they are consumed. At least twice the longest frame, as credit is granted in halves. */
   readonly creditBytes: number
@@ -33,25 +33,25 @@ const WRITE_BYTES = 65_507
 /** The largest credit that is accepted from a peer. */
 const CREDIT_BYTES_MAX = 64 * 1024 * 1024
 
-export class PlaneStream {
+export class ChannelStream {
   readonly #stream: ByteStream
-  readonly #limits: PlaneLimits
-  readonly #host: PlaneHost
+  readonly #limits: ChannelLimits
+  readonly #host: ChannelHost
   readonly #waiting = new Deque<Uint8Array>()
   #isFlushing = false
-  #isOver = false
+  #isStopped = false
   #isReady = false
   /** Bytes that the peer still lets this side send. */
   #credit = 0
   /** Whether a send failed for lack of credit, so that `drained` must be called when credit arrives. */
-  #isWanted = false
+  #needsDrain = false
   /** Bytes that the peer may still send. */
   #granted = 0
   #consumed = 0
   /** Total size of the frames that `send` has accepted. */
   sentBytes = 0
 
-  constructor(stream: ByteStream, limits: PlaneLimits, host: PlaneHost) {
+  constructor(stream: ByteStream, limits: ChannelLimits, host: ChannelHost) {
     this.#stream = stream
     this.#limits = limits
     this.#host = host
@@ -60,8 +60,8 @@ export class PlaneStream {
   /** Starts receiving and grants the initial credit. */
   start(): void {
     const decoder = new FrameDecoder(this.#limits.frameBytesMax, {
-      data: frame => this.#received(frame),
-      credit: bytes => this.#allowed(bytes),
+      data: frame => this.#onFrame(frame),
+      credit: bytes => this.#onCredit(bytes),
       // Skip the pong if the stream is full, so that a peer that never reads cannot make pongs accumulate.
       ping: () => {
         if (!this.#stream.isFull) this.#stream.send(emptyFrame('pong'))
@@ -70,8 +70,8 @@ export class PlaneStream {
     })
     this.#stream.listen({
       data: bytes => {
-        if (this.#isOver) return
-        this.#host.heard()
+        if (this.#isStopped) return
+        this.#host.onActivity()
         try {
           decoder.push(bytes)
         } catch (error) {
@@ -87,9 +87,9 @@ export class PlaneStream {
 
   /** Queues a frame. Returns false if credit is insufficient, in which case `drained` is called later. */
   send(frame: Uint8Array): boolean {
-    if (this.#isOver) return false
+    if (this.#isStopped) return false
     if (frame.length > this.#credit) {
-      this.#isWanted = true
+      this.#needsDrain = true
       return false
     }
     this.#credit -= frame.length
@@ -105,17 +105,17 @@ export class PlaneStream {
   /** Writes waiting frames until the stream is full. */
   flush(): void {
     this.#isFlushing = false
-    while (!this.#isOver && this.#waiting.length > 0 && !this.#stream.isFull)
+    while (!this.#isStopped && this.#waiting.length > 0 && !this.#stream.isFull)
       this.#stream.send(this.#nextWrite())
   }
 
   ping(): void {
-    if (!this.#isOver) this.#stream.send(emptyFrame('ping'))
+    if (!this.#isStopped) this.#stream.send(emptyFrame('ping'))
   }
 
   /** Stops all events and discards queued frames. */
   stop(): void {
-    this.#isOver = true
+    this.#isStopped = true
     this.#waiting.clear()
   }
 
@@ -124,7 +124,7 @@ export class PlaneStream {
     const frames: Uint8Array[] = []
     let bytes = 0
     for (let next = this.#waiting.peek(); next !== undefined; next = this.#waiting.peek()) {
-      const more = FRAME_HEAD_BYTES + next.length
+      const more = FRAME_HEADER_BYTES + next.length
       if (frames.length > 0 && bytes + more > WRITE_BYTES) break
       frames.push(next)
       bytes += more
@@ -133,20 +133,20 @@ export class PlaneStream {
     const write = Buffer.allocUnsafeSlow(bytes)
     let at = 0
     for (const frame of frames) {
-      writeHead(write, at, 'data', frame.length)
-      write.set(frame, at + FRAME_HEAD_BYTES)
-      at += FRAME_HEAD_BYTES + frame.length
+      writeFrameHeader(write, at, 'data', frame.length)
+      write.set(frame, at + FRAME_HEADER_BYTES)
+      at += FRAME_HEADER_BYTES + frame.length
     }
     return write
   }
 
-  #received(frame: Uint8Array): void {
-    if (this.#isOver) return
+  #onFrame(frame: Uint8Array): void {
+    if (this.#isStopped) return
     this.#granted -= frame.length
     if (this.#granted < 0) throw new CorruptBytes('more than the credit')
     this.#host.frame(frame)
     this.#consumed += frame.length
-    if (this.#consumed < this.#limits.creditBytes / 2 || this.#isOver) return
+    if (this.#consumed < this.#limits.creditBytes / 2 || this.#isStopped) return
     this.#grant(this.#consumed)
     this.#consumed = 0
   }
@@ -156,21 +156,21 @@ export class PlaneStream {
     this.#stream.send(creditFrame(bytes))
   }
 
-  #allowed(bytes: number): void {
-    if (this.#isOver) return
+  #onCredit(bytes: number): void {
+    if (this.#isStopped) return
     this.#credit += bytes
     if (this.#credit > CREDIT_BYTES_MAX) throw new CorruptBytes(`a credit of ${this.#credit} bytes`)
     if (!this.#isReady) {
       this.#isReady = true
-      this.#host.isReady()
-    } else if (this.#isWanted) {
-      this.#isWanted = false
+      this.#host.onReady()
+    } else if (this.#needsDrain) {
+      this.#needsDrain = false
       this.#host.drained()
     }
   }
 
   #end(why: 'lost' | 'corrupt'): void {
-    if (this.#isOver) return
+    if (this.#isStopped) return
     this.stop()
     this.#host.ended(why)
   }

@@ -60,19 +60,19 @@ const OPTIONS = {
 export class GossipTopics implements Topics {
   readonly #identity: GossipIdentity
   readonly #tag: Uint8Array
-  readonly #wanted = new Set<string>()
-  readonly #heard = new Set<string>()
+  readonly #subscriptions = new Set<string>()
+  readonly #topicsWithSubscribers = new Set<string>()
   /** The active connection of each peer. */
   readonly #connections = new Map<string, GossipConnection>()
   /** The latest stream of each connection that has not been admitted yet. */
-  readonly #early = new Map<GossipConnection, GossipStream>()
+  readonly #earlyStreams = new Map<GossipConnection, GossipStream>()
   #events: TopicEvents | undefined
   #topology: Topology | undefined
   #handler: Handler | undefined
   #gossip: Startable | undefined
   #isStarted = false
   #count = 0
-  #isOver = false
+  #isStopped = false
 
   constructor(identity: GossipIdentity, random: Random) {
     this.#identity = identity
@@ -86,22 +86,22 @@ export class GossipTopics implements Topics {
   }
 
   subscribe(topic: string): void {
-    this.#wanted.add(topic)
+    this.#subscriptions.add(topic)
     this.#start()
     if (this.#isStarted) this.#gossip?.subscribe(topic)
   }
 
   unsubscribe(topic: string): void {
-    this.#wanted.delete(topic)
+    this.#subscriptions.delete(topic)
     if (this.#isStarted) this.#gossip?.unsubscribe(topic)
   }
 
-  isHeard(topic: string): boolean {
-    return this.#heard.has(topic)
+  hasSubscribers(topic: string): boolean {
+    return this.#topicsWithSubscribers.has(topic)
   }
 
   publish(topic: string, bytes: Uint8Array): void {
-    if (!this.#heard.has(topic)) return
+    if (!this.#topicsWithSubscribers.has(topic)) return
     const out = new ByteWriter(ID_BYTES + bytes.length)
     out.bytes(this.#tag)
     out.u32le(this.#count++ >>> 0)
@@ -113,54 +113,55 @@ export class GossipTopics implements Topics {
 
   /** Registers the active connection of an admitted peer. */
   connected(connection: GossipConnection): void {
-    if (this.#isOver) return
+    if (this.#isStopped) return
     const peer = connection.remotePeer.toString()
     // Otherwise gossipsub would keep using the streams of the replaced connection.
     const former = this.#connections.get(peer)
     if (former !== undefined && former !== connection) this.disconnected(former)
     this.#connections.set(peer, connection)
-    const stream = this.#early.get(connection)
-    this.#early.delete(connection)
-    if (stream !== undefined) this.#take(stream, connection)
-    if (this.#isStarted) this.#introduce(connection)
+    const stream = this.#earlyStreams.get(connection)
+    this.#earlyStreams.delete(connection)
+    if (stream !== undefined) this.#acceptStream(stream, connection)
+    if (this.#isStarted) this.#addPeer(connection)
   }
 
   disconnected(connection: GossipConnection): void {
     const { remotePeer } = connection
-    this.#early.delete(connection)
+    this.#earlyStreams.delete(connection)
     if (this.#connections.get(remotePeer.toString()) !== connection) return
     this.#connections.delete(remotePeer.toString())
     this.#topology?.onDisconnect?.(remotePeer)
-    this.#lookWhoHears(this.#heard)
+    this.#updateSubscribers(this.#topicsWithSubscribers)
   }
 
   /** A peer has opened a stream. */
   opened(stream: GossipStream, connection: GossipConnection): void {
-    if (this.#isOver) return stream.abort(new Error('the node stops'))
-    if (this.#connections.get(connection.remotePeer.toString()) === connection) this.#take(stream, connection)
+    if (this.#isStopped) return stream.abort(new Error('the node stops'))
+    if (this.#connections.get(connection.remotePeer.toString()) === connection)
+      this.#acceptStream(stream, connection)
     else {
-      this.#early.get(connection)?.abort(new Error('the stream was replaced by a newer stream'))
-      this.#early.set(connection, stream)
+      this.#earlyStreams.get(connection)?.abort(new Error('the stream was replaced by a newer stream'))
+      this.#earlyStreams.set(connection, stream)
     }
   }
 
   async stop(): Promise<void> {
-    this.#isOver = true
+    this.#isStopped = true
     this.#events = undefined
-    this.#early.clear()
+    this.#earlyStreams.clear()
     await this.#gossip?.stop()
   }
 
   // --- gossipsub
 
-  #take(stream: GossipStream, connection: GossipConnection): void {
+  #acceptStream(stream: GossipStream, connection: GossipConnection): void {
     this.#start()
-    if (this.#isStarted) void this.#handler?.(stream, writingGently(connection))
-    else this.#early.set(connection, stream)
+    if (this.#isStarted) void this.#handler?.(stream, withLoadShedding(connection))
+    else this.#earlyStreams.set(connection, stream)
   }
 
   #start(): void {
-    if (this.#gossip !== undefined || this.#isOver) return
+    if (this.#gossip !== undefined || this.#isStopped) return
     const gossip = gossipsub(OPTIONS)({
       ...this.#identity,
       registrar: this.#registrar,
@@ -169,23 +170,23 @@ export class GossipTopics implements Topics {
     }) as Startable
     this.#gossip = gossip
     gossip.addEventListener('message', ({ detail: { topic, data } }) => {
-      if (data.length > ID_BYTES && this.#wanted.has(topic))
+      if (data.length > ID_BYTES && this.#subscriptions.has(topic))
         this.#events?.message(topic, data.subarray(ID_BYTES))
     })
     gossip.addEventListener('subscription-change', ({ detail: { subscriptions } }) =>
-      this.#lookWhoHears(subscriptions.map(({ topic }) => topic)),
+      this.#updateSubscribers(subscriptions.map(({ topic }) => topic)),
     )
     const started = async (): Promise<void> => {
       await gossip.start()
-      if (this.#isOver) return gossip.stop()
+      if (this.#isStopped) return gossip.stop()
       this.#isStarted = true
-      for (const topic of this.#wanted) gossip.subscribe(topic)
-      const early = [...this.#early].filter(([each]) => this.#isCurrent(each))
+      for (const topic of this.#subscriptions) gossip.subscribe(topic)
+      const early = [...this.#earlyStreams].filter(([each]) => this.#isCurrent(each))
       for (const [connection, stream] of early) {
-        this.#early.delete(connection)
-        this.#take(stream, connection)
+        this.#earlyStreams.delete(connection)
+        this.#acceptStream(stream, connection)
       }
-      for (const connection of this.#connections.values()) this.#introduce(connection)
+      for (const connection of this.#connections.values()) this.#addPeer(connection)
     }
     started().catch(() => undefined)
   }
@@ -194,17 +195,17 @@ export class GossipTopics implements Topics {
     return this.#connections.get(connection.remotePeer.toString()) === connection
   }
 
-  #introduce(connection: GossipConnection): void {
-    this.#topology?.onConnect?.(connection.remotePeer, writingGently(connection))
+  #addPeer(connection: GossipConnection): void {
+    this.#topology?.onConnect?.(connection.remotePeer, withLoadShedding(connection))
   }
 
-  #lookWhoHears(topics: Iterable<string>): void {
+  #updateSubscribers(topics: Iterable<string>): void {
     for (const topic of [...topics]) {
       const isHeard = (this.#gossip?.getSubscribers(topic).length ?? 0) > 0
-      if (isHeard === this.#heard.has(topic)) continue
-      if (isHeard) this.#heard.add(topic)
-      else this.#heard.delete(topic)
-      this.#events?.heard(topic, isHeard)
+      if (isHeard === this.#topicsWithSubscribers.has(topic)) continue
+      if (isHeard) this.#topicsWithSubscribers.add(topic)
+      else this.#topicsWithSubscribers.delete(topic)
+      this.#events?.subscribersChanged(topic, isHeard)
     }
   }
 
@@ -224,7 +225,7 @@ export class GossipTopics implements Topics {
 }
 
 /** Wraps a connection so that its streams drop large messages while they are full. This bounds memory use. */
-function writingGently(connection: GossipConnection): GossipConnection {
+function withLoadShedding(connection: GossipConnection): GossipConnection {
   const { remotePeer, remoteAddr, direction } = connection
   const newStream: GossipConnection['newStream'] = async (_, options) => {
     const stream = await connection.newStream(GOSSIP_PROTOCOL, options)

@@ -2,31 +2,31 @@
 
 import type { ErrorCode } from '../../errors.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { ADMISSION_VERSION, type RefusalReason } from './admission-messages.ts'
+import { ADMISSION_VERSION, type RejectionReason } from './admission-messages.ts'
 
-type ConnectionRefusalCode = Extract<
+type ConnectionRejectionCode = Extract<
   ErrorCode,
   'SECRET_DIFFERS' | 'OTHER_MESH' | 'OTHER_VERSION' | 'TOKEN_REFUSED' | 'UNREACHABLE'
 >
 
-export interface ConnectionRefusal {
+export interface ConnectionRejection {
   /** The dialled address, or the remote address of an inbound connection. */
   readonly address: string
   /** The peer's node id; empty if it has sent none. */
   readonly peer: string
-  readonly code: ConnectionRefusalCode
+  readonly code: ConnectionRejectionCode
   /** The log message, which contains no secrets. */
   readonly line: string
   /** True if the peer rejected this node, and false if this node rejected the peer. */
   readonly byThem: boolean
 }
 
-export interface RefusalFacts {
+export interface RejectionDetails {
   readonly address: string
   /** The rate-limiting key. It omits the ephemeral port of an inbound connection. */
   readonly host: string
   readonly peer: string
-  readonly reason: RefusalReason
+  readonly reason: RejectionReason
   readonly byThem: boolean
   /** The peer's version. */
   readonly version: number
@@ -34,25 +34,25 @@ export interface RefusalFacts {
 }
 
 /** Minimum interval between reports with the same address and code. */
-const QUIET_MS = 60_000
+const REPORT_INTERVAL_MS = 60_000
 /** Maximum number of distinct reports per interval, so that connections from many addresses cannot flood the log. */
-const KEPT_MAX = 256
+const REPORTS_MAX = 256
 
-export class Refusals {
+export class RejectionReporter {
   readonly #clock: Clock
-  readonly #tell: (refusal: ConnectionRefusal) => void
-  readonly #toldAt = new Map<string, number>()
+  readonly #report: (rejection: ConnectionRejection) => void
+  readonly #reportedAt = new Map<string, number>()
 
-  constructor(clock: Clock, tell: (refusal: ConnectionRefusal) => void) {
+  constructor(clock: Clock, report: (rejection: ConnectionRejection) => void) {
     this.#clock = clock
-    this.#tell = tell
+    this.#report = report
   }
 
-  add(facts: RefusalFacts): void {
+  add(facts: RejectionDetails): void {
     const code = codeOf(facts.reason)
     if (code === undefined) return
     const { address, host, peer, byThem } = facts
-    this.#add(host, { address, peer, code, byThem, line: lineOf(facts) })
+    this.#add(host, { address, peer, code, byThem, line: formatRejection(facts) })
   }
 
   /** Reports that no mesh node was found at the address. `line` explains the remedy. */
@@ -60,18 +60,18 @@ export class Refusals {
     this.#add(address, { address, peer: '', code: 'UNREACHABLE', byThem: true, line })
   }
 
-  #add(host: string, refusal: ConnectionRefusal): void {
+  #add(host: string, rejection: ConnectionRejection): void {
     const now = this.#clock.monotonic()
-    for (const [key, at] of this.#toldAt) if (now - at >= QUIET_MS) this.#toldAt.delete(key)
-    const key = `${refusal.byThem} ${host} ${refusal.code}`
-    if (this.#toldAt.has(key) || this.#toldAt.size >= KEPT_MAX) return
-    this.#toldAt.set(key, now)
-    this.#tell(refusal)
+    for (const [key, at] of this.#reportedAt) if (now - at >= REPORT_INTERVAL_MS) this.#reportedAt.delete(key)
+    const key = `${rejection.byThem} ${host} ${rejection.code}`
+    if (this.#reportedAt.has(key) || this.#reportedAt.size >= REPORTS_MAX) return
+    this.#reportedAt.set(key, now)
+    this.#report(rejection)
   }
 }
 
 /** Returns undefined for a temporary reason, which is not reported. */
-function codeOf(reason: RefusalReason): ConnectionRefusalCode | undefined {
+function codeOf(reason: RejectionReason): ConnectionRejectionCode | undefined {
   switch (reason) {
     case 'version':
       return 'OTHER_VERSION'
@@ -86,7 +86,7 @@ function codeOf(reason: RefusalReason): ConnectionRefusalCode | undefined {
   }
 }
 
-function lineOf({ address, peer, reason, byThem, version, mesh }: RefusalFacts): string {
+function formatRejection({ address, peer, reason, byThem, version, mesh }: RejectionDetails): string {
   const who = `${address} (node ${peer})`
   const what = byThem ? `${who} rejected this node: ` : `${who} was rejected: `
   switch (reason) {

@@ -14,25 +14,25 @@
  */
 
 import type { Endpoint } from './addresses.ts'
-import type { Dialled } from './dialler.ts'
+import type { DialResult } from './dialler.ts'
 import { listenError } from './libp2p.ts'
 
 interface RendezvousParts {
   /** Rejects with the system's error. */
   listen(endpoint: Endpoint): Promise<unknown>
   /** Logs a warning for the operator. */
-  tell(line: string): void
+  warn(line: string): void
 }
 
 /** Consecutive failed dials before a warning. A few failures are normal while the holder starts or stops. */
-const STRANGE_MAX = 3
+const FAILURES_BEFORE_WARNING = 3
 
 export class Rendezvous {
   readonly #address: string
   readonly #endpoint: Endpoint
   readonly #parts: RendezvousParts
   #isHeld = false
-  #strange = 0
+  #failures = 0
 
   /** `address` is the configured value: `local`, with or without a port. */
   constructor(address: string, endpoint: Endpoint, parts: RendezvousParts) {
@@ -46,20 +46,20 @@ export class Rendezvous {
   }
 
   /** Takes the result of a dial of the port, and returns what the dialler should do. Never rejects. */
-  async dialled(how: Dialled): Promise<Dialled> {
-    if (how.kind === 'self') this.#isHeld = true
-    if (how.kind !== 'failed') {
-      this.#strange = 0
-      return how
+  async onDialResult(result: DialResult): Promise<DialResult> {
+    if (result.kind === 'self') this.#isHeld = true
+    if (result.kind !== 'failed') {
+      this.#failures = 0
+      return result
     }
-    if (how.why === 'refused') return (await this.#take()) ? { kind: 'self' } : how
-    this.#strange += how.why === 'timeout' ? STRANGE_MAX : 1
-    if (how.isTold !== true && this.#strange >= STRANGE_MAX)
-      this.#tell('the process on that port is not a Carillon node. Stop that process')
-    return how
+    if (result.why === 'refused') return (await this.#tryListen()) ? { kind: 'self' } : result
+    this.#failures += result.why === 'timeout' ? FAILURES_BEFORE_WARNING : 1
+    if (result.isTold !== true && this.#failures >= FAILURES_BEFORE_WARNING)
+      this.#warn('the process on that port is not a Carillon node. Stop that process')
+    return result
   }
 
-  async #take(): Promise<boolean> {
+  async #tryListen(): Promise<boolean> {
     try {
       await this.#parts.listen(this.#endpoint)
       this.#isHeld = true
@@ -68,16 +68,16 @@ export class Rendezvous {
       const why = listenError(error)
       // Another process bound the port first. The next dial will reach that process.
       if (why === 'EADDRINUSE') return false
-      this.#tell(
+      this.#warn(
         `this node cannot listen on that port (${why}). Start another node that is able to listen there`,
       )
       return false
     }
   }
 
-  #tell(what: string): void {
+  #warn(what: string): void {
     const { host, port } = this.#endpoint
     const where = `Local discovery (join "${this.#address}") failed at ${host}:${port}`
-    this.#parts.tell(`${where}: ${what}, or set another port on all nodes, like "local:7500".`)
+    this.#parts.warn(`${where}: ${what}, or set another port on all nodes, like "local:7500".`)
   }
 }

@@ -5,7 +5,7 @@
  */
 
 import { spawn } from 'node:child_process'
-import { plainShell } from './process-group.ts'
+import { shellWithoutInheritedFiles } from './process-group.ts'
 
 const guards = new Set<Promise<void>>()
 
@@ -16,7 +16,7 @@ export async function exitGuardsEnded(): Promise<void> {
 
 /** Starts a guard whose script receives `words` as $1, $2 and so on. Returns a function that dismisses the guard. */
 export function startExitGuard(script: string, words: readonly string[], env = process.env): () => void {
-  const { file, args } = plainShell(`read -r ended && exit\n${script}`)
+  const { file, args } = shellWithoutInheritedFiles(`read -r ended && exit\n${script}`)
   const guard = spawn(file, [...args, file, ...words], {
     env,
     // Use a separate process group, so that Ctrl-C does not kill the guard.

@@ -10,7 +10,7 @@ import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 
 /** Poll frequently, because the system can reuse the ID of an empty group. */
-const LOOK_MS = 100
+const POLL_INTERVAL_MS = 100
 /** Time between SIGTERM and SIGKILL for groups that are still running when this process exits. */
 const EXIT_KILL_AFTER_MS = 5000
 
@@ -34,7 +34,10 @@ export class ProcessGroup {
     this.#killAt = performance.now() + killAfterMs
     this.signal('SIGTERM')
     // The timer need not keep the process alive, because a detached shell takes over at exit.
-    this.#timer = setInterval(() => this.#look(), Math.max(1, Math.min(LOOK_MS, killAfterMs))).unref()
+    this.#timer = setInterval(
+      () => this.#poll(),
+      Math.max(1, Math.min(POLL_INTERVAL_MS, killAfterMs)),
+    ).unref()
   }
 
   /** Stops tracking a command that exited normally. Background processes that redirected their output keep running. */
@@ -56,7 +59,7 @@ export class ProcessGroup {
     }
   }
 
-  #look(): void {
+  #poll(): void {
     if (this.signal(0) && this.leftMs > 0) return
     this.signal('SIGKILL')
     this.#forget()
@@ -70,7 +73,7 @@ export class ProcessGroup {
 }
 
 /** Takes a timeout in seconds and group IDs. Polls the groups every second and kills those that outlast the timeout. */
-const END_LATER = `
+const DELAYED_KILL_SCRIPT = `
 left=$1
 shift
 while [ "$left" -gt 0 ]; do
@@ -89,7 +92,7 @@ function endAtExit(): void {
   const left = [...groups].filter(group => group.signal(0))
   if (left.length === 0) return
   const seconds = Math.ceil(Math.max(...left.map(({ leftMs }) => leftMs)) / 1000)
-  const { file, args } = plainShell(END_LATER)
+  const { file, args } = shellWithoutInheritedFiles(DELAYED_KILL_SCRIPT)
   const env = { PATH: process.env.PATH ?? '/usr/bin:/bin' }
   try {
     spawn(file, [...args, file, `${seconds}`, ...left.map(({ id }) => `${id}`)], {
@@ -113,12 +116,12 @@ const BASH = '/bin/bash'
  * On Linux, child processes inherit LevelDB's files, which lack O_CLOEXEC, and Node cannot close them for the child. A
  * background command could otherwise keep the data volume busy or write to the database.
  */
-export function plainShell(
+export function shellWithoutInheritedFiles(
   script: string,
-  kept: readonly number[] = [0, 1, 2],
+  keepOpen: readonly number[] = [0, 1, 2],
 ): { readonly file: string; readonly args: readonly string[] } {
   const close = `for carillon_file in /proc/self/fd/*; do
-  case "\${carillon_file##*/}" in ${kept.join('|')}|'*') ;; *) eval "exec \${carillon_file##*/}<&-" ;; esac
+  case "\${carillon_file##*/}" in ${keepOpen.join('|')}|'*') ;; *) eval "exec \${carillon_file##*/}<&-" ;; esac
 done
 unset carillon_file
 `

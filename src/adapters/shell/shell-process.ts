@@ -10,7 +10,7 @@ import { resolve } from 'node:path'
 import type { Readable, Writable } from 'node:stream'
 import { tryAgain } from '../../lib/try-again.ts'
 import { REAL_TIME } from '../system/real-time.ts'
-import { plainShell } from './process-group.ts'
+import { shellWithoutInheritedFiles } from './process-group.ts'
 
 interface StartedShell {
   readonly child: ChildProcess
@@ -23,9 +23,9 @@ interface StartedShell {
 
 /** Linux's size limit for one argument: MAX_ARG_STRLEN in execve(2), minus the terminating zero. */
 const ARGUMENT_BYTES_MAX = 128 * 1024 - 1
-const LACKS = ['EMFILE', 'ENFILE', 'EAGAIN', 'ENOMEM']
-const LACK_MS_MAX = 10_000
-const LACK_LOOK_MS = 250
+const RESOURCE_ERROR_CODES = ['EMFILE', 'ENFILE', 'EAGAIN', 'ENOMEM']
+const SPAWN_RETRY_TIMEOUT_MS = 10_000
+const SPAWN_RETRY_DELAY_MS = 250
 
 /** Rejects if the shell cannot be started. The error has `retryable: false` if a retry cannot succeed. */
 export async function startShell(
@@ -38,10 +38,14 @@ export async function startShell(
     checkPaths(shell, cwd)
     return start(shell, command, { env, cwd }, options.hasInput)
   }
-  const mayPass = (error: unknown): boolean =>
-    LACKS.includes((error as NodeJS.ErrnoException).code ?? '') && !options.signal.aborted
+  const isTransient = (error: unknown): boolean =>
+    RESOURCE_ERROR_CODES.includes((error as NodeJS.ErrnoException).code ?? '') && !options.signal.aborted
   try {
-    return await tryAgain(REAL_TIME, begin, { pauseMs: LACK_LOOK_MS, forMs: LACK_MS_MAX, mayPass })
+    return await tryAgain(REAL_TIME, begin, {
+      pauseMs: SPAWN_RETRY_DELAY_MS,
+      forMs: SPAWN_RETRY_TIMEOUT_MS,
+      isTransient,
+    })
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException
     const where = cwd === undefined ? '' : ` in ${cwd}`
@@ -66,12 +70,15 @@ function start(
   const options = { cwd, env, detached: true }
   if (process.platform !== 'linux') {
     const child = spawn(shell, ['-c', command], { ...options, stdio: [input, 'pipe', 'pipe'] })
-    return started(child, 2)
+    return awaitSpawn(child, 2)
   }
   // A command that is too long for an argument is passed on descriptor 4. The command's stderr uses descriptor 3, so
   // that the wrapper shell's own messages, such as locale warnings, can be discarded.
   const isLong = Buffer.byteLength(command) > ARGUMENT_BYTES_MAX
-  const { file, args } = plainShell('exec 2>&3 3>&-\nexec "$@"', isLong ? [0, 1, 2, 3, 4] : [0, 1, 2, 3])
+  const { file, args } = shellWithoutInheritedFiles(
+    'exec 2>&3 3>&-\nexec "$@"',
+    isLong ? [0, 1, 2, 3, 4] : [0, 1, 2, 3],
+  )
   const text = isLong ? 'eval "$(cat <&4)" 4<&-' : command
   const child = spawn(file, [...args, file, shell, '-c', text], {
     ...options,
@@ -81,13 +88,13 @@ function start(
     stdio: [input, 'pipe', 'ignore', 'pipe', ...(isLong ? ['pipe' as const] : [])],
   })
   if (isLong) (child.stdio?.[4] as Writable | undefined)?.on('error', () => undefined).end(command)
-  return started(child, 3)
+  return awaitSpawn(child, 3)
 }
 
 /**
  * Resolves to the child's streams. If spawning failed, the child has no PID and its 'error' event rejects the promise.
  */
-function started(child: ChildProcess, errorStream: 2 | 3): Promise<StartedShell> {
+function awaitSpawn(child: ChildProcess, errorStream: 2 | 3): Promise<StartedShell> {
   return new Promise((resolve, reject) => {
     child.once('error', reject)
     const { pid } = child
@@ -123,7 +130,7 @@ export function nodeEnvironment(own: Variables = {}): CommandEnvironment {
  * Redacts a store URL with a password from command output, which anyone who can read runs may see. Commands inherit
  * CARILLON_STORE for uses such as `pg_dump "$CARILLON_STORE"`.
  */
-export function withoutStoreUrl(output: string): string {
+export function redactStoreUrl(output: string): string {
   const url = process.env.CARILLON_STORE?.trim() ?? ''
   return /:\/\/[^/]*:.*@|password=/.test(url) ? output.replaceAll(url, '[CARILLON_STORE]') : output
 }

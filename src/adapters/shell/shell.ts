@@ -7,7 +7,7 @@
  */
 
 import { ProcessGroup } from './process-group.ts'
-import { cronEnvironment, nodeEnvironment, startShell, withoutStoreUrl } from './shell-process.ts'
+import { cronEnvironment, nodeEnvironment, redactStoreUrl, startShell } from './shell-process.ts'
 
 export interface ShellCommand {
   readonly command: string
@@ -76,8 +76,8 @@ export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promi
     { hasInput: spec.stdin !== undefined && spec.stdin !== '', signal },
   )
   const group = new ProcessGroup(pid)
-  const stdout = new Ends(outputMaxBytes)
-  const stderr = new Ends(outputMaxBytes)
+  const stdout = new HeadTailBuffer(outputMaxBytes)
+  const stderr = new HeadTailBuffer(outputMaxBytes)
   output.stdout.on('data', (chunk: Buffer) => stdout.add(chunk))
   output.stderr.on('data', (chunk: Buffer) => stderr.add(chunk))
   stdin?.on('error', () => undefined) // a command may leave its input unread
@@ -99,8 +99,8 @@ export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promi
         exitCode,
         signal: ended,
         durationMs: Math.round(performance.now() - startedAt),
-        stdout: withoutStoreUrl(stdout.text()),
-        stderr: withoutStoreUrl(stderr.text()),
+        stdout: redactStoreUrl(stdout.text()),
+        stderr: redactStoreUrl(stderr.text()),
         stdoutTruncated: stdout.truncated,
         stderrTruncated: stderr.truncated,
       })
@@ -127,10 +127,13 @@ interface ShellRun {
 /** The handler of shell tasks; its payload is a ShellCommand. A failed command fails the attempt. */
 export function shellHandler(options: ShellHandlerOptions): (run: ShellRun) => Promise<CommandResult> {
   return async run => {
-    const spec = commandOf(run.payload)
+    const spec = parseShellCommand(run.payload)
     if (!isAllowed(spec.command, options.allow)) await options.complete
-    if (!isAllowed(spec.command, options.allow)) throw fatal(notAllowed(spec.command))
-    const result = await runCommand({ ...spec, env: { ...instantOf(run, spec), ...spec.env } }, run.signal)
+    if (!isAllowed(spec.command, options.allow)) throw fatal(commandNotAllowedMessage(spec.command))
+    const result = await runCommand(
+      { ...spec, env: { ...occurrenceEnv(run, spec), ...spec.env } },
+      run.signal,
+    )
     if (result.exitCode !== 0) throw new CommandFailed(result)
     return result
   }
@@ -139,7 +142,7 @@ export function shellHandler(options: ShellHandlerOptions): (run: ShellRun) => P
 /**
  * Returns the variables that describe the occurrence. To match cron, crontab entries get them only during a backfill.
  */
-function instantOf(
+function occurrenceEnv(
   { scheduledAt, backfilled = false }: ShellRun,
   { as }: ShellCommand,
 ): Record<string, string> {
@@ -150,7 +153,7 @@ function instantOf(
   }
 }
 
-export function notAllowed(command: string): string {
+export function commandNotAllowedMessage(command: string): string {
   return `The command ${JSON.stringify(command)} is not allowed on this node. Add it to \`commands\` (\`carillon up --commands\`).`
 }
 
@@ -159,7 +162,7 @@ export function isAllowed(command: string, allow: ShellHandlerOptions['allow']):
   return allow.some(each => (each.endsWith('*') ? command.startsWith(each.slice(0, -1)) : command === each))
 }
 
-function commandOf(payload: unknown): ShellCommand {
+function parseShellCommand(payload: unknown): ShellCommand {
   const { command, shell, cwd, env, stdin, as } = (payload ?? {}) as Record<string, unknown>
   if (typeof command !== 'string' || command === '')
     throw fatal('A shell task needs a command: { command: "..." }')
@@ -187,7 +190,7 @@ function fatal(message: string): Error {
 }
 
 /** Retains the start and the end of a stream, with half of `maxBytes` for each. */
-class Ends {
+class HeadTailBuffer {
   readonly #half: number
   #head: Buffer = Buffer.alloc(0)
   #tail: Buffer = Buffer.alloc(0)

@@ -20,23 +20,23 @@ import { plainBytes } from '../../lib/bytes.ts'
 
 const ALGORITHM = 'aes-256-gcm'
 const SALT_BYTES = 12
-const HEAD_BYTES = SALT_BYTES + 4
+const HEADER_BYTES = SALT_BYTES + 4
 /** The nonce is the last 12 bytes of the header. */
-const NONCE_AT = HEAD_BYTES - 12
+const NONCE_AT = HEADER_BYTES - 12
 const TAG_BYTES = 16
 const COUNT_MAX = 2 ** 30
 /** Maximum number of cached derived keys. Each past startup that wrote values has its own key. */
 const DERIVED_MAX = 1000
 /** Prefix for values that fail to decrypt. No storage format starts with eight zeros, so decoding them fails. */
-const BROKEN_HEAD = new Uint8Array(8)
+const CORRUPT_PREFIX = new Uint8Array(8)
 
 export class Cipher {
   /** A fingerprint that identifies the key without revealing it. */
   readonly id: string
   readonly #secret: string
   readonly #derived = new Map<string, KeyObject>()
-  #head: Buffer = Buffer.alloc(HEAD_BYTES)
-  #own: KeyObject | undefined
+  #head: Buffer = Buffer.alloc(HEADER_BYTES)
+  #writeKey: KeyObject | undefined
   #count = 0
 
   constructor(secret: string) {
@@ -45,15 +45,15 @@ export class Cipher {
   }
 
   /** Encrypts a value. Empty values stay empty, because they have no content to protect. */
-  encrypt(place: Uint8Array, value: Uint8Array): Uint8Array {
+  encrypt(storageKey: Uint8Array, value: Uint8Array): Uint8Array {
     if (value.length === 0) return value
-    if (this.#own === undefined || this.#count === COUNT_MAX) {
-      this.#head = randomBytes(HEAD_BYTES)
-      this.#own = this.#keyOf(this.#head)
+    if (this.#writeKey === undefined || this.#count === COUNT_MAX) {
+      this.#head = randomBytes(HEADER_BYTES)
+      this.#writeKey = this.#deriveKey(this.#head)
       this.#count = 0
     }
     this.#head.writeUInt32BE(this.#count++, SALT_BYTES)
-    const cipher = createCipheriv(ALGORITHM, this.#own, this.#head.subarray(NONCE_AT)).setAAD(place)
+    const cipher = createCipheriv(ALGORITHM, this.#writeKey, this.#head.subarray(NONCE_AT)).setAAD(storageKey)
     return Buffer.concat([this.#head, cipher.update(value), cipher.final(), cipher.getAuthTag()])
   }
 
@@ -61,16 +61,20 @@ export class Cipher {
    * Decrypts a value. If authentication fails, returns the ciphertext prefixed with zeros, so that readers and repair
    * treat it like any other corrupt value. The caller must therefore verify the encryption key first.
    */
-  decrypt(place: Uint8Array, stored: Uint8Array): Uint8Array {
+  decrypt(storageKey: Uint8Array, stored: Uint8Array): Uint8Array {
     if (stored.length === 0) return stored
-    return plainBytes(this.#authentic(place, stored) ?? Buffer.concat([BROKEN_HEAD, stored]))
+    return plainBytes(this.#tryDecrypt(storageKey, stored) ?? Buffer.concat([CORRUPT_PREFIX, stored]))
   }
 
-  #authentic(place: Uint8Array, stored: Uint8Array): Uint8Array | undefined {
-    if (stored.length <= HEAD_BYTES + TAG_BYTES) return undefined
-    const decipher = createDecipheriv(ALGORITHM, this.#keyOf(stored), stored.subarray(NONCE_AT, HEAD_BYTES))
-    decipher.setAAD(place).setAuthTag(stored.subarray(-TAG_BYTES))
-    const value = decipher.update(stored.subarray(HEAD_BYTES, -TAG_BYTES))
+  #tryDecrypt(storageKey: Uint8Array, stored: Uint8Array): Uint8Array | undefined {
+    if (stored.length <= HEADER_BYTES + TAG_BYTES) return undefined
+    const decipher = createDecipheriv(
+      ALGORITHM,
+      this.#deriveKey(stored),
+      stored.subarray(NONCE_AT, HEADER_BYTES),
+    )
+    decipher.setAAD(storageKey).setAuthTag(stored.subarray(-TAG_BYTES))
+    const value = decipher.update(stored.subarray(HEADER_BYTES, -TAG_BYTES))
     try {
       decipher.final()
       return value
@@ -79,7 +83,7 @@ export class Cipher {
     }
   }
 
-  #keyOf(head: Uint8Array): KeyObject {
+  #deriveKey(head: Uint8Array): KeyObject {
     const salt = Buffer.from(head.buffer, head.byteOffset, SALT_BYTES)
     const name = salt.toString('latin1')
     let key = this.#derived.get(name)

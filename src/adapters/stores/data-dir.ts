@@ -21,8 +21,8 @@ import { CarillonError, isCarillonError } from '../../errors.ts'
 import { tryAgain } from '../../lib/try-again.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Store } from '../../ports/store.ts'
-import { storeError, syncDirectory, writeFirst, writeWhole } from '../system/atomic-files.ts'
-import { type FileLock, isOpenHere, lockFile } from './file-lock.ts'
+import { storeError, syncDirectory, writeAtomically, writeIfAbsent } from '../system/atomic-files.ts'
+import { type FileLock, isOpenInThisProcess, lockFile } from './file-lock.ts'
 import { LevelStore } from './level-store.ts'
 import { slotPath } from './slots.ts'
 
@@ -60,7 +60,7 @@ export async function openDataDir(givenPath: string, options: DataDirOptions): P
       host: hostname(),
       startedAt: new Date(options.clock.now()).toISOString(),
     }
-    await writeWhole(path, 'OWNER', `${JSON.stringify(owner)}\n`)
+    await writeAtomically(path, 'OWNER', `${JSON.stringify(owner)}\n`)
   } catch (error) {
     await store.close().finally(() => lock.release())
     throw storeError(error, `Cannot write ${ownerPath}`)
@@ -83,7 +83,7 @@ export async function openDataDir(givenPath: string, options: DataDirOptions): P
 
 async function makeDirectory(path: string): Promise<string> {
   try {
-    const made = await makeAll(path)
+    const made = await mkdirRecursive(path)
     const real = await realpath(path)
     // readdir() fails with ENOTDIR if the path is a file. mkdir() does not detect that on every platform.
     await readdir(real)
@@ -115,19 +115,19 @@ async function makeDirectory(path: string): Promise<string> {
  * Creates the directory and its missing parents, and returns the topmost directory created. Node's `recursive` option
  * loops forever where mkdir keeps returning ENOENT, as in /proc.
  */
-async function makeAll(path: string): Promise<string | undefined> {
+async function mkdirRecursive(path: string): Promise<string | undefined> {
   try {
-    return (await makeOne(path)) ? path : undefined
+    return (await mkdirIfMissing(path)) ? path : undefined
   } catch (error) {
     const above = dirname(path)
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || above === path) throw error
-    const made = (await exists(above)) ? undefined : await makeAll(above)
-    return (await makeOne(path)) ? (made ?? path) : made
+    const made = (await exists(above)) ? undefined : await mkdirRecursive(above)
+    return (await mkdirIfMissing(path)) ? (made ?? path) : made
   }
 }
 
 /** Creates one directory. Returns false if it already exists. */
-async function makeOne(path: string): Promise<boolean> {
+async function mkdirIfMissing(path: string): Promise<boolean> {
   try {
     await mkdir(path, { mode: 0o700 })
     return true
@@ -152,7 +152,7 @@ async function checkFormat(path: string): Promise<void> {
     throw storeError(error, `Cannot read ${path}`)
   })
   const text = await readFormat(formatPath)
-  if (text !== undefined) return assertKnown(text, formatPath)
+  if (text !== undefined) return assertKnownFormat(text, formatPath)
   // Ignore temporary files from an interrupted start, and the lost+found directory of a new file system.
   const foreign = names.filter(name => !/^FORMAT$|^FORMAT\..*\.tmp$|^lost\+found$/.test(name))
   if (foreign.length > 0) {
@@ -160,7 +160,7 @@ async function checkFormat(path: string): Promise<void> {
     throw new CarillonError('STORE_FORMAT', message)
   }
   try {
-    await writeFirst(path, 'FORMAT', `${JSON.stringify({ format, product })}\n`)
+    await writeIfAbsent(path, 'FORMAT', `${JSON.stringify({ format, product })}\n`)
   } catch (error) {
     throw storeError(error, `Cannot write ${formatPath}`)
   }
@@ -175,7 +175,7 @@ async function readFormat(formatPath: string): Promise<string | undefined> {
   }
 }
 
-function assertKnown(text: string, formatPath: string): void {
+function assertKnownFormat(text: string, formatPath: string): void {
   let found: unknown
   try {
     found = JSON.parse(text)
@@ -184,11 +184,11 @@ function assertKnown(text: string, formatPath: string): void {
   }
   const record = typeof found === 'object' && found !== null ? (found as Record<string, unknown>) : {}
   if (record.product === product && record.format === format) return
-  const says = text.length > 80 ? `${text.slice(0, 80)}…` : text
+  const excerpt = text.length > 80 ? `${text.slice(0, 80)}…` : text
   const message =
     record.product === product
       ? `specifies data format ${JSON.stringify(record.format)}, but this Carillon version supports format ${format}. Use the version that wrote the data`
-      : `contains ${JSON.stringify(says)} instead of ${JSON.stringify({ format, product })}. It is corrupt or belongs to another program. Restore the file`
+      : `contains ${JSON.stringify(excerpt)} instead of ${JSON.stringify({ format, product })}. It is corrupt or belongs to another program. Restore the file`
   throw new CarillonError('STORE_FORMAT', `The file ${formatPath} ${message}, or use another data directory.`)
 }
 
@@ -203,10 +203,10 @@ async function openStore(path: string, options: DataDirOptions): Promise<LockedS
     return await tryAgain(clock, () => openLocked(path), {
       pauseMs: RETRY_MS,
       forMs: waitMs,
-      mayPass: isLocked,
+      isTransient: isLocked,
     })
   } catch (error) {
-    throw isLocked(error) ? await locked(path, error) : error
+    throw isLocked(error) ? await lockedError(path, error) : error
   }
 }
 
@@ -219,7 +219,7 @@ async function openLocked(path: string): Promise<LockedStore> {
   try {
     const database = join(path, 'db')
     // This process may already have the database open through version 0.1.0, or on a platform that cannot lock FORMAT.
-    if (isOpenHere(join(database, 'LOCK'))) {
+    if (isOpenInThisProcess(join(database, 'LOCK'))) {
       throw new CarillonError('STORE_LOCKED', `This process has already opened the database in ${database}.`)
     }
     const store = new LevelStore(database)
@@ -243,7 +243,7 @@ function lockFormat(path: string): FileLock {
   return lock
 }
 
-async function locked(path: string, cause: unknown): Promise<CarillonError> {
+async function lockedError(path: string, cause: unknown): Promise<CarillonError> {
   const { pid, host, startedAt } = await readOwner(path)
   const who =
     pid === process.pid && host === hostname() ? 'this process itself' : `process ${pid} on host ${host}`
@@ -274,7 +274,7 @@ interface OpenSlot extends DataDir {
  */
 export async function openSlot(givenPath: string, count: number, options: DataDirOptions): Promise<OpenSlot> {
   const path = resolve(givenPath)
-  await assertNoNodes(path)
+  await assertNotDataDir(path)
   const { clock, waitMs = WAIT_MS } = options
   const openLowest = async (): Promise<OpenSlot> => {
     for (let slot = 1; ; slot++) {
@@ -282,15 +282,15 @@ export async function openSlot(givenPath: string, count: number, options: DataDi
         return { slot, ...(await openDataDir(slotPath(path, slot), { ...options, waitMs: 0 })) }
       } catch (error) {
         if (!isLocked(error)) throw error
-        if (slot >= count) throw allTaken(path, count, error)
+        if (slot >= count) throw allSlotsTakenError(path, count, error)
       }
     }
   }
-  return tryAgain(clock, openLowest, { pauseMs: RETRY_MS, forMs: waitMs, mayPass: isLocked })
+  return tryAgain(clock, openLowest, { pauseMs: RETRY_MS, forMs: waitMs, isTransient: isLocked })
 }
 
 /** Rejects a directory that was used without slots, because its tasks would never run again. */
-async function assertNoNodes(path: string): Promise<void> {
+async function assertNotDataDir(path: string): Promise<void> {
   const isNode = await access(join(path, 'FORMAT')).then(
     () => true,
     () => false,
@@ -300,7 +300,7 @@ async function assertNoNodes(path: string): Promise<void> {
   throw new CarillonError('STORE_FORMAT', message)
 }
 
-function allTaken(path: string, count: number, cause: unknown): CarillonError {
+function allSlotsTakenError(path: string, count: number, cause: unknown): CarillonError {
   const message = `All ${count} slots of the data directory ${path} are taken. Each node needs one slot. Set a higher \`slots\` value on all nodes, or stop a node.`
   return new CarillonError('STORE_LOCKED', message, { cause })
 }

@@ -11,10 +11,10 @@
  */
 
 import { META_KEY } from '../../engine/store/keys.ts'
-import { ENCRYPTED, storeIn } from '../../engine/store/meta.ts'
+import { ENCRYPTED, readStoreIds } from '../../engine/store/meta.ts'
 import { CarillonError } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
-import { openJson, sealJson } from '../../lib/checksum.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
 import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../ports/store.ts'
 import { Cipher } from './cipher.ts'
 import type { KnownSlot } from './databases/slots.ts'
@@ -34,7 +34,7 @@ interface EncryptedMeta {
   readonly rest?: { readonly from: string; readonly key: string | null } | undefined
 }
 
-const CREDENTIALS = 0x6e
+const CREDENTIALS_PREFIX = 0x6e
 /** A lower bound for all storage keys, which begin with a letter. */
 const FIRST_KEY = '01'
 const END_KEY = Uint8Array.of(255)
@@ -47,7 +47,7 @@ const PAGE = 200
  * Wraps an open store to encrypt it with the first of `keys`. `slots` lists the slots of its database, if any. Rejects
  * with STORE_ENCRYPTED, without writing, if a required key is missing.
  */
-export async function encrypted(
+export async function withEncryption(
   store: Store,
   keys: readonly string[],
   { slots = [], tell }: { readonly slots?: readonly KnownSlot[]; readonly tell: (line: string) => void },
@@ -55,27 +55,27 @@ export async function encrypted(
   const ciphers = keys.map(key => new Cipher(key))
   const newest = ciphers[0] as Cipher
   const bytes = await store.get(META_KEY)
-  const key = bytes && storeIn(bytes).key
-  if (key === undefined) checkOthers(slots, ciphers)
+  const key = bytes && readStoreIds(bytes).key
+  if (key === undefined) checkOtherSlotKeys(slots, ciphers)
   if (bytes === undefined) return new EncryptedStore(store, newest)
-  const read = metaIn(bytes)
+  const read = parseMeta(bytes)
   const known = key === undefined ? undefined : (read as EncryptedMeta)
   if (known?.rest !== undefined) await rewrite(store, known, ciphers, tell)
   if (key !== newest.id) {
     const rest = { from: FIRST_KEY, key: key ?? null }
-    await rewrite(store, { ...wrapped(known?.meta ?? read, newest), rest }, ciphers, tell)
+    await rewrite(store, { ...wrapMeta(known?.meta ?? read, newest), rest }, ciphers, tell)
   }
   return new EncryptedStore(store, newest)
 }
 
 /** Checks that this node has a key that other slots use, because it may have to take them over. */
-function checkOthers(slots: readonly KnownSlot[], ciphers: readonly Cipher[]): void {
+function checkOtherSlotKeys(slots: readonly KnownSlot[], ciphers: readonly Cipher[]): void {
   const used = slots.flatMap(({ key }) => key ?? [])
   if (used.length > 0 && !ciphers.some(({ id }) => used.includes(id)))
-    throw lacking('The data of other nodes in this database is', used[0] as string, ciphers)
+    throw missingKeyError('The data of other nodes in this database is', used[0] as string, ciphers)
 }
 
-function lacking(what: string, id: string, ciphers: readonly Cipher[]): CarillonError {
+function missingKeyError(what: string, id: string, ciphers: readonly Cipher[]): CarillonError {
   return new CarillonError(
     'STORE_ENCRYPTED',
     `${what} encrypted with key ${id}, which is not among the configured keys (${ciphers.map(each => each.id).join(', ')}). Add it to \`encryption.keys\` (--encryption-keys, CARILLON_ENCRYPTION_KEYS). Nothing was changed.`,
@@ -90,7 +90,7 @@ async function rewrite(
 ): Promise<void> {
   const cipherOf = (id: string): Cipher => {
     const found = ciphers.find(each => each.id === id)
-    if (found === undefined) throw lacking('The stored data is', id, ciphers)
+    if (found === undefined) throw missingKeyError('The stored data is', id, ciphers)
     return found
   }
   const { from: first = FIRST_KEY, key = null } = state.rest ?? {}
@@ -98,7 +98,7 @@ async function rewrite(
   const metaOp = (rest: EncryptedMeta['rest']): StoreOp => ({
     type: 'put',
     key: META_KEY,
-    value: sealJson({ ...state, rest }),
+    value: toChecksummedJson({ ...state, rest }),
   })
   for (let from = first; ; ) {
     const entries = await batchFrom(store, Buffer.from(from, 'hex'))
@@ -106,10 +106,10 @@ async function rewrite(
     if (last === undefined) break
     from = `${hexOf(last[0])}00`
     const ops = entries
-      .filter(([place, value]) => value.length > 0 && !isMeta(place) && !isPlain(place))
-      .map(([place, value]): StoreOp => {
-        const plain = former?.decrypt(place, value) ?? value
-        return { type: 'put', key: place, value: next.encrypt(place, plain) }
+      .filter(([storageKey, value]) => value.length > 0 && !isMeta(storageKey) && !isPlain(storageKey))
+      .map(([storageKey, value]): StoreOp => {
+        const plain = former?.decrypt(storageKey, value) ?? value
+        return { type: 'put', key: storageKey, value: next.encrypt(storageKey, plain) }
       })
     await store.write([...ops, metaOp({ from, key })], { sync: true })
   }
@@ -156,25 +156,25 @@ export class EncryptedStore implements Store {
   }
 
   write(ops: readonly StoreOp[], options: { readonly sync: boolean }): Promise<void> {
-    const stored = ops.map(op => (op.type === 'put' ? { ...op, value: this.#stored(op.key, op.value) } : op))
+    const stored = ops.map(op => (op.type === 'put' ? { ...op, value: this.#encode(op.key, op.value) } : op))
     return this.#store.write(stored, options)
   }
 
   async get(key: Uint8Array): Promise<Uint8Array | undefined> {
     const value = await this.#store.get(key)
-    return value && this.#read(key, value)
+    return value && this.#decode(key, value)
   }
 
   async getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
     const values = await this.#store.getMany(keys)
-    return values.map((value, i) => value && this.#read(keys[i] as Uint8Array, value))
+    return values.map((value, i) => value && this.#decode(keys[i] as Uint8Array, value))
   }
 
   cursor(options: CursorOptions): StoreCursor {
     const cursor = this.#store.cursor(options)
     if (options.values === false) return cursor
     return {
-      next: async max => (await cursor.next(max)).map(([key, value]) => [key, this.#read(key, value)]),
+      next: async max => (await cursor.next(max)).map(([key, value]) => [key, this.#decode(key, value)]),
       close: () => cursor.close(),
     }
   }
@@ -195,23 +195,23 @@ export class EncryptedStore implements Store {
     return this.#store.close()
   }
 
-  #stored(key: Uint8Array, value: Uint8Array): Uint8Array {
-    if (isMeta(key)) return sealJson(wrapped(metaIn(value), this.#cipher))
+  #encode(key: Uint8Array, value: Uint8Array): Uint8Array {
+    if (isMeta(key)) return toChecksummedJson(wrapMeta(parseMeta(value), this.#cipher))
     return isPlain(key) ? value : this.#cipher.encrypt(key, value)
   }
 
-  #read(key: Uint8Array, value: Uint8Array): Uint8Array {
-    if (isMeta(key)) return sealJson((metaIn(value) as EncryptedMeta).meta)
+  #decode(key: Uint8Array, value: Uint8Array): Uint8Array {
+    if (isMeta(key)) return toChecksummedJson((parseMeta(value) as EncryptedMeta).meta)
     return isPlain(key) ? value : this.#cipher.decrypt(key, value)
   }
 }
 
-function wrapped(meta: EncryptedMeta['meta'], { id }: Cipher): EncryptedMeta {
+function wrapMeta(meta: EncryptedMeta['meta'], { id }: Cipher): EncryptedMeta {
   return { format: ENCRYPTED, store: meta.store, key: id, meta }
 }
 
-function metaIn(bytes: Uint8Array): EncryptedMeta['meta'] {
-  return openJson(bytes, "the store's meta record", value => value as EncryptedMeta['meta'])
+function parseMeta(bytes: Uint8Array): EncryptedMeta['meta'] {
+  return parseChecksummedJson(bytes, "the store's meta record", value => value as EncryptedMeta['meta'])
 }
 
 function isMeta(key: Uint8Array): boolean {
@@ -223,5 +223,5 @@ function isMeta(key: Uint8Array): boolean {
  * fails.
  */
 function isPlain(key: Uint8Array): boolean {
-  return key[0] === CREDENTIALS
+  return key[0] === CREDENTIALS_PREFIX
 }

@@ -30,7 +30,7 @@ const OFFSET = 2 ** 30
  */
 export function lockFile(path: string): FileLock | undefined {
   const fd = openSync(path, 'r+')
-  if (tryLock(fd, OFFSET, 1) !== 'taken') return held(fd)
+  if (tryLock(fd, OFFSET, 1) !== 'taken') return lockHandle(fd)
   closeSync(fd)
   return undefined
 }
@@ -47,20 +47,20 @@ export function replaceProcessLock(path: string): FileLock | undefined {
     return { release: () => undefined }
   }
   // Keep this descriptor open, because closing any descriptor of the file releases the per-process lock.
-  if (tryLock(fd, 0, 0) !== 'taken') return held(fd)
+  if (tryLock(fd, 0, 0) !== 'taken') return lockHandle(fd)
   try {
     closeSync(openSync(path, 'r'))
   } catch {
-    return held(fd)
+    return lockHandle(fd)
   }
-  if (tryLock(fd, 0, 0) === 'locked') return held(fd)
+  if (tryLock(fd, 0, 0) === 'locked') return lockHandle(fd)
   closeSync(fd)
   return undefined
 }
 
 /** Whether this process has the file open, in any thread, library or version of this package. */
-export function isOpenHere(path: string): boolean {
-  const file = statOf(() => statSync(path))
+export function isOpenInThisProcess(path: string): boolean {
+  const file = tryStat(() => statSync(path))
   if (file === undefined) return false
   let open: string[]
   try {
@@ -69,12 +69,12 @@ export function isOpenHere(path: string): boolean {
     return false
   }
   return open.some(fd => {
-    const each = statOf(() => fstatSync(Number(fd)))
+    const each = tryStat(() => fstatSync(Number(fd)))
     return each !== undefined && each.ino === file.ino && each.dev === file.dev
   })
 }
 
-function statOf(stat: () => Stats): Stats | undefined {
+function tryStat(stat: () => Stats): Stats | undefined {
   try {
     return stat()
   } catch {
@@ -82,7 +82,7 @@ function statOf(stat: () => Stats): Stats | undefined {
   }
 }
 
-function held(fd: number): FileLock {
+function lockHandle(fd: number): FileLock {
   let isHeld = true
   return {
     release() {

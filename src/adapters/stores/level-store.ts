@@ -84,12 +84,12 @@ const PAGE_BYTES = MIB
  */
 const SMALL_DISK_BYTES = 1024 * MIB
 /** The store is compacted to reclaim space when free space is below both of these thresholds. */
-const LOW_BYTES = 256 * MIB
-const LOW_SHARE = 0.65
+const LOW_SPACE_BYTES = 256 * MIB
+const LOW_SPACE_FRACTION = 0.65
 /** Stores above this size are not compacted for space, because a full compaction would take too long. */
 const COMPACTED_BYTES_MAX = 512 * MIB
 /** After a compaction, the next one waits for this multiple of its duration. */
-const COMPACTION_REST = 10
+const COMPACTION_PAUSE_FACTOR = 10
 
 export class LevelStore implements Store {
   readonly durable = true
@@ -101,9 +101,9 @@ export class LevelStore implements Store {
   readonly #ballast: Ballast
   #largestWriteBytes = 0
   /** Whether there have been writes since the last compaction. */
-  #isUntidy = true
+  #needsCompaction = true
   /** When the next compaction may start, monotonic ms. */
-  #tidyAt = 0
+  #nextCompactionAt = 0
   readonly #queue: PendingWrite[] = []
   #drained: Promise<void> | undefined
   /** True if the last write was not synced. */
@@ -119,7 +119,7 @@ export class LevelStore implements Store {
 
   async open(): Promise<void> {
     invariant(this.#level === undefined, 'a level store is opened once')
-    await this.#assertNoRemains()
+    await this.#assertNoOrphanedFiles()
     const { freeBytes, totalBytes } = await this.#spaceOf(dirname(this.#path))
     const scale = Math.min(1, totalBytes / SMALL_DISK_BYTES)
     this.#writeBufferSize = this.#options.writeBufferSize ?? Math.max(scale * WRITE_BUFFER_SIZE, MIB / 4)
@@ -172,7 +172,7 @@ export class LevelStore implements Store {
 
   async get(key: Uint8Array): Promise<Uint8Array | undefined> {
     try {
-      return plain(await this.#opened().get(key))
+      return plain(await this.#requireOpen().get(key))
     } catch (error) {
       throw this.#translate(error, 'read')
     }
@@ -180,7 +180,7 @@ export class LevelStore implements Store {
 
   async getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
     try {
-      return (await this.#opened().getMany(keys as Uint8Array[])).map(plain)
+      return (await this.#requireOpen().getMany(keys as Uint8Array[])).map(plain)
     } catch (error) {
       throw this.#translate(error, 'read')
     }
@@ -188,7 +188,7 @@ export class LevelStore implements Store {
 
   cursor(options: CursorOptions): StoreCursor {
     const { gte, lt, reverse = false, values = true } = options
-    const iterator = this.#opened().iterator<Uint8Array, Uint8Array>({
+    const iterator = this.#requireOpen().iterator<Uint8Array, Uint8Array>({
       gte,
       lt,
       reverse,
@@ -242,7 +242,7 @@ export class LevelStore implements Store {
 
   /** Returns the disk usage. LevelDB's estimate covers only tables, so the log files are added. */
   async bytes(): Promise<number> {
-    const tables = await this.#opened().approximateSize(firstKey, lastKey)
+    const tables = await this.#requireOpen().approximateSize(firstKey, lastKey)
     return (await this.#logSizes()).reduce((sum, size) => sum + size, tables)
   }
 
@@ -251,8 +251,8 @@ export class LevelStore implements Store {
     const space = await this.#spaceOf(this.#path)
     const { freeBytes, totalBytes } = space
     await this.#fillBallast(space)
-    const isLow = freeBytes < Math.min(LOW_BYTES, totalBytes * LOW_SHARE)
-    if (isLow && this.#isUntidy && performance.now() >= this.#tidyAt) this.#tidy()
+    const isLow = freeBytes < Math.min(LOW_SPACE_BYTES, totalBytes * LOW_SPACE_FRACTION)
+    if (isLow && this.#needsCompaction && performance.now() >= this.#nextCompactionAt) this.#reclaimSpace()
     return space
   }
 
@@ -266,19 +266,19 @@ export class LevelStore implements Store {
    * Compacts the store to reclaim deleted data, which LevelDB may never do under a light load. The compaction runs in
    * the write queue, because LevelDB 1.20 crashes the process if a concurrent write finds the disk full.
    */
-  #tidy(): void {
+  #reclaimSpace(): void {
     if (this.#level === undefined || this.#failure !== undefined) return
-    this.#tidyAt = Number.POSITIVE_INFINITY
+    this.#nextCompactionAt = Number.POSITIVE_INFINITY
     const compaction = this.#enqueue(false, async level => {
       const from = performance.now()
       if ((await level.approximateSize(firstKey, lastKey)) <= COMPACTED_BYTES_MAX)
         await level.compactRange(firstKey, lastKey)
       const now = performance.now()
-      this.#isUntidy = false
-      this.#tidyAt = now + COMPACTION_REST * (now - from)
+      this.#needsCompaction = false
+      this.#nextCompactionAt = now + COMPACTION_PAUSE_FACTOR * (now - from)
     })
     compaction.catch(() => {
-      this.#tidyAt = 0
+      this.#nextCompactionAt = 0
     })
   }
 
@@ -306,7 +306,7 @@ export class LevelStore implements Store {
     lock?.release()
   }
 
-  #opened(): LevelDatabase {
+  #requireOpen(): LevelDatabase {
     if (this.#level !== undefined) return this.#level
     throw this.#failure ?? new CarillonError('CLOSED', `The database in ${this.#path} is not open.`)
   }
@@ -314,7 +314,7 @@ export class LevelStore implements Store {
   #enqueue(sync: boolean, work: PendingWrite['work']): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure)
     return new Promise((resolve, reject) => {
-      this.#opened()
+      this.#requireOpen()
       this.#queue.push({ work, sync, resolve, reject })
       this.#drained ??= this.#drain()
     })
@@ -322,14 +322,14 @@ export class LevelStore implements Store {
 
   /** Executes queued writes sequentially. Never rejects. */
   async #drain(): Promise<void> {
-    const level = this.#opened()
+    const level = this.#requireOpen()
     for (let write = this.#queue.shift(); write !== undefined; write = this.#queue.shift()) {
       if (this.#failure !== undefined) {
         write.reject(this.#failure)
         continue
       }
       try {
-        this.#isUntidy = true
+        this.#needsCompaction = true
         await write.work(level)
         if (write.sync && this.#unsynced) await this.#syncOlderLogs()
         this.#unsynced = !write.sync
@@ -343,11 +343,11 @@ export class LevelStore implements Store {
   }
 
   /** Rejects data files without a CURRENT file. LevelDB would treat the directory as new and delete them. */
-  async #assertNoRemains(): Promise<void> {
+  async #assertNoOrphanedFiles(): Promise<void> {
     const names = await readdir(this.#path).catch((): string[] => [])
-    const remains = names.filter(name => /^\d+\.(log|ldb|sst)$/.test(name))
-    if (remains.length === 0 || names.includes('CURRENT')) return
-    const message = `The database in ${this.#path} has ${remains.length} data files, but its CURRENT file is missing. Restore the data directory from a backup.`
+    const dataFiles = names.filter(name => /^\d+\.(log|ldb|sst)$/.test(name))
+    if (dataFiles.length === 0 || names.includes('CURRENT')) return
+    const message = `The database in ${this.#path} has ${dataFiles.length} data files, but its CURRENT file is missing. Restore the data directory from a backup.`
     throw new CarillonError('STORE_CORRUPT', message)
   }
 
@@ -457,8 +457,8 @@ class Ballast {
 
   async #fill(bytes: number): Promise<void> {
     try {
-      const there = await stat(this.#path).catch(() => undefined)
-      if ((there?.size ?? 0) < bytes) await this.#write(bytes)
+      const existing = await stat(this.#path).catch(() => undefined)
+      if ((existing?.size ?? 0) < bytes) await this.#write(bytes)
       this.#bytes = bytes
     } catch {
       await rm(this.#path, { force: true }).catch(() => undefined)

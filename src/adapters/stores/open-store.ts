@@ -2,7 +2,7 @@
 
 import { parentPort } from 'node:worker_threads'
 import { META_KEY } from '../../engine/store/keys.ts'
-import { noKeys } from '../../engine/store/meta.ts'
+import { missingKeysError } from '../../engine/store/meta.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Store } from '../../ports/store.ts'
 import { DATABASE } from '../network/addresses.ts'
@@ -15,7 +15,7 @@ import type { KnownSlot } from './databases/slots.ts'
 import { MemoryStore } from './memory-store.ts'
 
 /** The faster renewal interval for slots that other nodes can take over (adapters/failover/failover.ts). */
-const ADOPTABLE_RENEW_MS = 500
+const FAILOVER_RENEW_MS = 500
 
 export interface OpenStore {
   readonly store: Store
@@ -37,10 +37,10 @@ export interface OpenDatabase extends OpenStore {
 
 export async function openStore(data: EngineThreadData, clock: Clock): Promise<OpenStore | OpenDatabase> {
   const { dataDir, store: url, slots, keys } = data
-  if (url !== undefined) return withKeys(await openDatabase(url, data), keys)
+  if (url !== undefined) return applyEncryption(await openDatabase(url, data), keys)
   if (dataDir !== undefined && slots !== undefined)
-    return withKeys(await openSlot(dataDir, slots, { clock }), keys)
-  if (dataDir !== undefined) return withKeys(await openDataDir(dataDir, { clock }), keys)
+    return applyEncryption(await openSlot(dataDir, slots, { clock }), keys)
+  if (dataDir !== undefined) return applyEncryption(await openDataDir(dataDir, { clock }), keys)
   const store = new MemoryStore()
   await store.open()
   return { store, close: () => store.close() }
@@ -50,7 +50,7 @@ export async function openStore(data: EngineThreadData, clock: Clock): Promise<O
  * Adds encryption if there are keys, and closes the store on failure. Without keys, an encrypted store fails later,
  * when its metadata record is read.
  */
-async function withKeys<Open extends OpenStore | OpenDatabase>(
+async function applyEncryption<Open extends OpenStore | OpenDatabase>(
   open: Open,
   keys: readonly string[] | undefined,
 ): Promise<Open> {
@@ -60,15 +60,15 @@ async function withKeys<Open extends OpenStore | OpenDatabase>(
       // A new member without keys would replicate other members' tasks into the same database as plaintext.
       const isNew = shared !== undefined && (await open.store.get(META_KEY)) === undefined
       if (isNew && (await shared.slots()).some(({ key }) => key !== undefined))
-        throw noKeys('The data of other nodes in this database is')
+        throw missingKeysError('The data of other nodes in this database is')
       return open
     }
     const slots = (await shared?.slots()) ?? []
-    const { encrypted } = await import('./encrypted-store.ts')
-    const store = await encrypted(open.store, keys, { slots, tell })
+    const { withEncryption } = await import('./encrypted-store.ts')
+    const store = await withEncryption(open.store, keys, { slots, tell })
     if (!('openBeside' in open)) return { ...open, store }
     const openBeside = async (deadSlot: KnownSlot): Promise<OpenDatabase> =>
-      withKeys(await open.openBeside(deadSlot), keys)
+      applyEncryption(await open.openBeside(deadSlot), keys)
     return { ...open, store, openBeside }
   } catch (error) {
     await open.close().catch(() => undefined)
@@ -92,25 +92,25 @@ async function openDatabase(
     asMesh: mesh !== undefined,
     mayFound: mesh !== undefined && (mesh.join.length === 0 || mesh.expect !== undefined),
     tell: (line: string) => parentPort?.postMessage(line),
-    ...(mesh?.replicas === 1 ? { renewMs: ADOPTABLE_RENEW_MS } : {}),
+    ...(mesh?.replicas === 1 ? { renewMs: FAILOVER_RENEW_MS } : {}),
   }
   // Load the mesh code before acquiring a slot. Loading can block for seconds on a busy machine, which would delay
   // lease renewals and calls for the slot's tasks.
   if (mesh !== undefined) await loadMesh(mesh.listen)
   const store = await databaseStore(url, { ...options, isLax: durability === 'interval' })
   await store.open()
-  const open = mesh === undefined ? { store, close: () => store.close() } : ofMesh(store)
+  const open = mesh === undefined ? { store, close: () => store.close() } : asMeshDatabase(store)
   return slots === undefined ? open : { ...open, slot: store.slot }
 }
 
-function ofMesh(store: DatabaseStore): OpenDatabase {
+function asMeshDatabase(store: DatabaseStore): OpenDatabase {
   return {
     store,
     shared: store.shared,
     openBeside: async deadSlot => {
-      const other = store.beside({ deadSlot, renewMs: ADOPTABLE_RENEW_MS })
+      const other = store.createSibling({ deadSlot, renewMs: FAILOVER_RENEW_MS })
       await other.open()
-      return ofMesh(other)
+      return asMeshDatabase(other)
     },
     close: () => store.close(),
   }

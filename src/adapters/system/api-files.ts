@@ -14,7 +14,7 @@ import { randomBytes } from 'node:crypto'
 import { rm } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { CarillonError } from '../../errors.ts'
-import { assertPrivate, readIfThere, storeError, writeWhole } from './atomic-files.ts'
+import { assertPrivate, readIfExists, storeError, writeAtomically } from './atomic-files.ts'
 import { processStart } from './process-identity.ts'
 
 /** The address, token and process of a node's HTTP API. */
@@ -31,7 +31,7 @@ const HTTP_FILE = 'HTTP'
 const TOKEN_BYTES = 32
 const TOKEN_PATTERN = /^[\x21-\x7e]{16,512}$/
 
-export function freshToken(): string {
+export function generateToken(): string {
   return randomBytes(TOKEN_BYTES).toString('base64url')
 }
 
@@ -50,13 +50,13 @@ export async function accessToken(
 ): Promise<string> {
   const path = join(resolve(dataDir), file)
   try {
-    const known = await readIfThere(path)
+    const known = await readIfExists(path)
     if (known !== undefined) {
       await assertPrivate(path, 'token file', 'delete the file to generate a new token')
       return checkToken(known.trim(), path)
     }
-    const token = freshToken()
-    await writeWhole(resolve(dataDir), file, `${token}\n`)
+    const token = generateToken()
+    await writeAtomically(resolve(dataDir), file, `${token}\n`)
     return token
   } catch (error) {
     throw error instanceof CarillonError ? error : storeError(error, `Cannot read or write ${path}`)
@@ -65,13 +65,13 @@ export async function accessToken(
 
 /** Whether the data directory has a TOKEN file with a different token. */
 export async function hasOtherToken(dataDir: string, token: string): Promise<boolean> {
-  const stored = await readIfThere(join(resolve(dataDir), TOKEN_FILE)).catch(() => undefined)
+  const stored = await readIfExists(join(resolve(dataDir), TOKEN_FILE)).catch(() => undefined)
   return stored !== undefined && stored.trim() !== token
 }
 
 /** Records the API's current address in the HTTP file. */
 export async function announceApi(dataDir: string, api: ApiAccess): Promise<void> {
-  await writeWhole(
+  await writeAtomically(
     resolve(dataDir),
     HTTP_FILE,
     `${JSON.stringify({ start: processStart(api.pid), ...api })}\n`,
@@ -85,7 +85,7 @@ export async function withdrawApi(dataDir: string): Promise<void> {
 
 /** Reads the HTTP file, or returns undefined if there is none. Rejects if the file exists but cannot be read. */
 export async function findApi(dataDir: string): Promise<ApiAccess | undefined> {
-  const text = await readIfThere(join(resolve(dataDir), HTTP_FILE))
+  const text = await readIfExists(join(resolve(dataDir), HTTP_FILE))
   if (text === undefined) return undefined
   try {
     const { url, pid, start, token } = JSON.parse(text) as Partial<ApiAccess>

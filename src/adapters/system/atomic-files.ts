@@ -6,12 +6,12 @@ import { join } from 'node:path'
 import { CarillonError } from '../../errors.ts'
 
 /** Atomically creates or replaces a file. */
-export function writeWhole(directory: string, name: string, text: string): Promise<void> {
+export function writeAtomically(directory: string, name: string, text: string): Promise<void> {
   return write(directory, name, text, rename)
 }
 
 /** Atomically creates a file unless it exists. The first of two concurrent writers wins. */
-export function writeFirst(directory: string, name: string, text: string): Promise<void> {
+export function writeIfAbsent(directory: string, name: string, text: string): Promise<void> {
   return write(directory, name, text, async (temporary, path) => {
     try {
       await link(temporary, path)
@@ -28,12 +28,12 @@ async function write(
   directory: string,
   name: string,
   text: string,
-  place: (temporary: string, path: string) => Promise<void>,
+  moveIntoPlace: (temporary: string, path: string) => Promise<void>,
 ): Promise<void> {
   const temporary = join(directory, `${name}.${randomUUID()}.tmp`)
   try {
     await writeFile(temporary, text, { mode: 0o600, flush: true })
-    await place(temporary, join(directory, name))
+    await moveIntoPlace(temporary, join(directory, name))
     await syncDirectory(directory)
   } catch (error) {
     await rm(temporary, { force: true }).catch(() => {})
@@ -49,7 +49,7 @@ export async function syncDirectory(path: string): Promise<void> {
 }
 
 /** Returns the file's text, or undefined if the file does not exist. */
-export async function readIfThere(path: string): Promise<string | undefined> {
+export async function readIfExists(path: string): Promise<string | undefined> {
   try {
     return await readFile(path, 'utf8')
   } catch (error) {

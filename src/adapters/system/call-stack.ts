@@ -151,9 +151,9 @@ function endOfBlock(script: string, from: number): number {
 
 /** A session in the same thread answers synchronously. */
 function post<T>(session: Session, method: string, params: object): T | undefined {
-  let answer: T | undefined
+  let response: T | undefined
   session.post(method, params, (error, result) => {
-    if (error === null) answer = result as T
+    if (error === null) response = result as T
   })
-  return answer
+  return response
 }

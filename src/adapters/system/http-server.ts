@@ -38,9 +38,9 @@ const REQUEST_MS_MAX = KEEP_ALIVE_MS + 5000
 /** How often Node checks these timeouts. */
 const CHECK_MS = 5000
 /** Idle connections are closed once this fraction of the connection limit is in use. */
-const FULL = 0.8
+const EVICT_IDLE_FRACTION = 0.8
 
-export const CONNECTION_TIMES = {
+export const CONNECTION_TIMEOUTS = {
   keepAliveTimeout: KEEP_ALIVE_MS,
   headersTimeout: REQUEST_MS_MAX,
   requestTimeout: REQUEST_MS_MAX,
@@ -52,7 +52,11 @@ export const CONNECTION_TIMES = {
  * connections do not count. Returns a function that closes all idle connections, including never-used ones, which Node
  * considers busy.
  */
-export function boundConnections(server: Server, max: number, others: () => number = () => 0): () => void {
+export function limitConnections(
+  server: Server,
+  max: number,
+  exemptCount: () => number = () => 0,
+): () => void {
   const unused = new Set<Socket>()
   const opened = (socket: Socket): void => {
     unused.add(socket)
@@ -66,9 +70,9 @@ export function boundConnections(server: Server, max: number, others: () => numb
     count++
     opened(socket)
     socket.once('close', () => count--)
-    const counted = count - others()
+    const counted = count - exemptCount()
     if (counted > max) socket.destroy()
-    else if (counted > max * FULL) server.closeIdleConnections()
+    else if (counted > max * EVICT_IDLE_FRACTION) server.closeIdleConnections()
   })
   return () => {
     server.closeIdleConnections()

@@ -63,7 +63,7 @@ export function machineName(): string {
  * Describes the process that holds a slot. It appears in messages and lets local processes detect that the holder has
  * exited.
  */
-export interface Holder {
+export interface SlotHolder {
   readonly pid: number
   readonly host: string
   /** Identifies the boot and PID namespace in which `pid` is valid. */
@@ -77,23 +77,23 @@ export interface Holder {
   readonly isAskedFor?: true | undefined
 }
 
-export function thisProcess(): Holder {
+export function thisProcess(): SlotHolder {
   const { pid } = process
   const since = new Date().toISOString()
-  return { pid, host: hostname(), machine: processSpace(), start: processStart(pid), since }
+  return { pid, host: hostname(), machine: pidNamespace(), start: processStart(pid), since }
 }
 
 /** Returns true only if the holder has certainly exited. A process on another machine cannot be checked. */
-export function hasEnded({ pid, machine, start }: Holder): boolean {
-  return machine === processSpace() && !isProcessAlive(pid, start)
+export function hasProcessExited({ pid, machine, start }: SlotHolder): boolean {
+  return machine === pidNamespace() && !isProcessAlive(pid, start)
 }
 
-export function holderText({ pid, host, since }: Holder): string {
+export function holderText({ pid, host, since }: SlotHolder): string {
   return `process ${pid} on host ${host}, since ${since}`
 }
 
 /** Identifies the PID namespace. The boot ID alone is not enough, because containers on one machine share it. */
-function processSpace(): string {
+function pidNamespace(): string {
   try {
     return `${bootId()} ${readlinkSync('/proc/self/ns/pid')}`
   } catch {

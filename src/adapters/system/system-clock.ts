@@ -19,9 +19,9 @@ export class SystemClock implements Clock {
     uptime: uptimeMs,
   })
 
-  #hasLooked = false
+  #hasCheckedThisTurn = false
   readonly #endTurn = (): void => {
-    this.#hasLooked = false
+    this.#hasCheckedThisTurn = false
   }
 
   now(): number {
@@ -30,8 +30,8 @@ export class SystemClock implements Clock {
 
   /** Checks for a system suspension only once per turn, because that check costs more than reading the time. */
   monotonic(): number {
-    if (this.#hasLooked) return this.#time.again()
-    this.#hasLooked = true
+    if (this.#hasCheckedThisTurn) return this.#time.nowUnchecked()
+    this.#hasCheckedThisTurn = true
     queueMicrotask(this.#endTurn)
     return this.#time.now()
   }

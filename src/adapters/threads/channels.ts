@@ -44,7 +44,7 @@ export class MessagePortChannel implements WorkerChannel {
   }
 }
 
-const HEAD_BYTES = 4
+const LENGTH_PREFIX_BYTES = 4
 /** No valid frame is this large, even with a result, steps and follow-ups. A larger length means a corrupt stream. */
 const FRAME_BYTES_MAX = 64 * 1024 * 1024
 
@@ -57,7 +57,7 @@ export class StreamChannel implements WorkerChannel {
   #chunks: Buffer[] = []
   #bytes = 0
   /** The number of buffered bytes needed before parsing can continue. */
-  #wanted = HEAD_BYTES
+  #neededBytes = LENGTH_PREFIX_BYTES
 
   constructor(input: Readable, send: Send) {
     this.#input = input
@@ -70,7 +70,7 @@ export class StreamChannel implements WorkerChannel {
     this.#input.on('data', (chunk: Buffer) => {
       this.#chunks.push(chunk)
       this.#bytes += chunk.length
-      if (this.#bytes >= this.#wanted) this.#read(frame)
+      if (this.#bytes >= this.#neededBytes) this.#read(frame)
     })
     this.#input.once('close', () => closed())
   }
@@ -83,16 +83,16 @@ export class StreamChannel implements WorkerChannel {
     const all =
       this.#chunks.length === 1 ? (this.#chunks[0] as Buffer) : Buffer.concat(this.#chunks, this.#bytes)
     let at = 0
-    this.#wanted = HEAD_BYTES
-    while (all.length - at >= HEAD_BYTES) {
-      const end = at + HEAD_BYTES + all.readUInt32LE(at)
+    this.#neededBytes = LENGTH_PREFIX_BYTES
+    while (all.length - at >= LENGTH_PREFIX_BYTES) {
+      const end = at + LENGTH_PREFIX_BYTES + all.readUInt32LE(at)
       if (end - at > FRAME_BYTES_MAX) return this.close()
       if (end > all.length) {
-        this.#wanted = end - at
+        this.#neededBytes = end - at
         break
       }
       // Copy the frame, because the receiver owns it and may retain it.
-      frame(Uint8Array.prototype.slice.call(all, at + HEAD_BYTES, end))
+      frame(Uint8Array.prototype.slice.call(all, at + LENGTH_PREFIX_BYTES, end))
       at = end
     }
     this.#chunks = at === all.length ? [] : [all.subarray(at)]
@@ -101,12 +101,12 @@ export class StreamChannel implements WorkerChannel {
 }
 
 /** Returns a send function that buffers frames until the stream can accept them. */
-export function sendByStream(output: Writable): Send {
+export function createStreamSender(output: Writable): Send {
   output.on('error', () => undefined)
   return bytes => {
     if (output.destroyed) return
     output.cork()
-    output.write(headOf(bytes))
+    output.write(lengthPrefix(bytes))
     if (bytes.length > 0) output.write(bytes)
     output.uncork()
   }
@@ -116,9 +116,9 @@ export function sendByStream(output: Writable): Send {
  * Returns a send function that writes synchronously, so a sent frame survives a crash of this process. The descriptor
  * must be in blocking mode.
  */
-export function sendAtOnce(output: number): Send {
+export function createSyncSender(output: number): Send {
   return bytes => {
-    const all = Buffer.concat([headOf(bytes), bytes])
+    const all = Buffer.concat([lengthPrefix(bytes), bytes])
     try {
       for (let at = 0; at < all.length; ) at += writeSync(output, all, at)
     } catch (error) {
@@ -128,8 +128,8 @@ export function sendAtOnce(output: number): Send {
   }
 }
 
-function headOf({ length }: Uint8Array): Buffer {
-  const head = Buffer.allocUnsafe(HEAD_BYTES)
+function lengthPrefix({ length }: Uint8Array): Buffer {
+  const head = Buffer.allocUnsafe(LENGTH_PREFIX_BYTES)
   head.writeUInt32LE(length)
   return head
 }

@@ -8,7 +8,7 @@ import { DEFAULT_CLIENT_OPTIONS } from '../../engine/config.ts'
 import { ClientProxy } from '../../engine/mesh/client/proxy.ts'
 import { CarillonError } from '../../errors.ts'
 import { wireError } from '../../model/wire/frame.ts'
-import { type EntrySettings, type OpenedNetwork, openNetwork } from '../network/open-network.ts'
+import { type JoinSettings, type OpenedNetwork, openNetwork } from '../network/open-network.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
 import { MessagePortChannel } from './channels.ts'
@@ -18,7 +18,7 @@ import type { EngineThreadReady } from './engine-thread.ts'
 export interface ClientThreadData {
   readonly port: MessagePort
   /** The mesh's credentials and node addresses. */
-  readonly mesh: EntrySettings
+  readonly mesh: JoinSettings
   /** How long to wait for the first node to respond. */
   readonly waitMs: number
 }
@@ -27,11 +27,11 @@ async function run({ port, mesh, waitMs }: ClientThreadData): Promise<void> {
   let relay: ClientProxy | undefined
   let network: OpenedNetwork | undefined
   try {
-    const refused = (code: string, line: string): void => relay?.refused(code, line)
+    const onRejected = (code: string, line: string): void => relay?.refused(code, line)
     network = await openNetwork(
       { listen: undefined, advertise: undefined, movesPort: false, expect: undefined, ...mesh },
       {},
-      refused,
+      onRejected,
     )
     const ports = { clock: new SystemClock(), random: new SystemRandom(), network: network.network }
     relay = new ClientProxy(ports, DEFAULT_CLIENT_OPTIONS, network.join)

@@ -10,8 +10,8 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { parentPort, workerData } from 'node:worker_threads'
 import type { Engine } from '../../engine/engine.ts'
-import { CarillonError, isPassing } from '../../errors.ts'
-import { lackText } from '../../model/task/lost-changes.ts'
+import { CarillonError, isTransientStoreError } from '../../errors.ts'
+import { dataLossText } from '../../model/task/lost-changes.ts'
 import { type WireError, wireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import { openAlerts } from '../alerts/open-alerts.ts'
@@ -19,18 +19,18 @@ import type { Failover } from '../failover/failover.ts'
 import type { OpenMonitor } from '../monitoring/monitor.ts'
 import { OTHERS_IN_DATABASE } from '../network/addresses.ts'
 import type { OpenedNetwork } from '../network/open-network.ts'
-import { StartRefusal } from '../stores/databases/database-server.ts'
+import { DatabaseConfigError } from '../stores/databases/database-server.ts'
 import { type OpenDatabase, type OpenStore, openStore } from '../stores/open-store.ts'
 import { slotPath } from '../stores/slots.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import {
   type AttachRequest,
+  type FlushLogsRequest,
   type PoolRequest,
-  type SaveRequest,
   WorkerPools,
 } from '../workers/worker-pools.ts'
 import { MessagePortChannel } from './channels.ts'
-import { openEngine, STORE_WAIT_MS, startInTime } from './open-engine.ts'
+import { openEngine, STORE_WAIT_MS, startWithStoreTimeout } from './open-engine.ts'
 import type { EngineThreadData, LogLine } from './thread-data.ts'
 import { watchThreadPool } from './thread-pool.ts'
 
@@ -71,14 +71,14 @@ async function run(data: EngineThreadData): Promise<void> {
         monitor = await openMonitor(data.monitor, open, observed)
       }
       ;({ engine, network } = await openEngine(data, open, clock))
-      await startInTime(engine, data)
+      await startWithStoreTimeout(engine, data)
       const { lack } = engine.status
-      if (lack !== undefined) warn(lackText(lack))
+      if (lack !== undefined) warn(dataLossText(lack))
       if (shared === undefined || network === undefined) break
       await shared.announce(network.network.addresses)
       const { mesh } = engine
       const joins = network.join.includes(OTHERS_IN_DATABASE)
-      if (!joins || (await shared.letsIn(() => mesh?.membership.isAdmitted === true))) break
+      if (!joins || (await shared.waitForAdmission(() => mesh?.membership.isAdmitted === true))) break
       // No live member can admit this new one, so start over and take a stopped member's slot.
       await engine.stop(0)
       await open.close()
@@ -89,7 +89,10 @@ async function run(data: EngineThreadData): Promise<void> {
     await closed.catch(() => undefined)
     const isQuick = performance.now() - began < STORE_WAIT_MS
     const mayPass =
-      data.store !== undefined && isQuick && isPassing(error) && !(error instanceof StartRefusal)
+      data.store !== undefined &&
+      isQuick &&
+      isTransientStoreError(error) &&
+      !(error instanceof DatabaseConfigError)
     port.postMessage({ ready: false, error: wireError(error), mayPass } satisfies EngineThreadReady)
     port.close()
     return endThread(closed)
@@ -104,8 +107,8 @@ async function run(data: EngineThreadData): Promise<void> {
     attach,
     log: warn,
   })
-  parentPort?.on('message', (request: PoolRequest | AttachRequest | SaveRequest) => {
-    if ('saved' in request) void saveLines(engine, request.saved)
+  parentPort?.on('message', (request: PoolRequest | AttachRequest | FlushLogsRequest) => {
+    if ('saved' in request) void flushRunLogs(engine, request.saved)
     else if ('attach' in request) attach(new MessagePortChannel(request.attach))
     else pools.request(request)
   })
@@ -113,7 +116,7 @@ async function run(data: EngineThreadData): Promise<void> {
   const dataDir =
     data.dataDir === undefined || slot === undefined ? data.dataDir : slotPath(data.dataDir, slot)
   await openAlerts(engine, clock, { commands: data.commands, log: warn, dataDir })
-  if ('openBeside' in open) failover = await failoverOf(data, engine, open, clock)
+  if ('openBeside' in open) failover = await startFailover(data, engine, open, clock)
   // Ignore the error, because the engine has already reported it to its clients.
   await engine.stopped.catch(() => undefined)
   await pools.stop()
@@ -124,17 +127,17 @@ async function run(data: EngineThreadData): Promise<void> {
 /**
  * Persists buffered run logs before the process exits. The application thread blocks on `saved` until this finishes.
  */
-async function saveLines(engine: Engine, saved: Int32Array): Promise<void> {
+async function flushRunLogs(engine: Engine, saved: Int32Array): Promise<void> {
   // Let the application thread's last log lines arrive first, because they use a different port.
   await nextTurn()
   await nextTurn()
-  await engine.saveLines().catch(() => undefined)
+  await engine.saveAttemptLogs().catch(() => undefined)
   Atomics.store(saved, 0, 1)
   Atomics.notify(saved, 0)
 }
 
 /** Loads and starts failover, which only mesh nodes with a database need. */
-async function failoverOf(
+async function startFailover(
   data: EngineThreadData,
   engine: Engine,
   open: OpenDatabase,

@@ -2,11 +2,11 @@
 
 import { DEFAULT_OPTIONS, type EngineOptions } from '../../engine/config.ts'
 import { Engine } from '../../engine/engine.ts'
-import { PAST_RUNS_DEFAULTS } from '../../engine/store/history/options.ts'
+import { RUN_HISTORY_DEFAULTS } from '../../engine/store/history/options.ts'
 import { MESH_KEY } from '../../protocols/membership/persistence.ts'
 import { DATABASE, endpointText, parseAddress } from '../network/addresses.ts'
-import { DatabaseCredentials, MeshFiles } from '../network/credentials.ts'
-import { type NetworkKeeping, type OpenedNetwork, openNetwork } from '../network/open-network.ts'
+import { DatabaseCredentials, FileCredentials } from '../network/credentials.ts'
+import { type NetworkStorage, type OpenedNetwork, openNetwork } from '../network/open-network.ts'
 import { databaseName } from '../stores/databases/database-server.ts'
 import type { OpenStore } from '../stores/open-store.ts'
 import { portOfSlot } from '../stores/slots.ts'
@@ -15,16 +15,16 @@ import { SystemRandom } from '../system/system-random.ts'
 import type { EngineThreadData, MeshSettings } from './thread-data.ts'
 
 /** Number of ranges loaded concurrently from a database, to hide its round-trip latency. */
-const RANGES_AT_ONCE = 16
+const RANGE_LOAD_CONCURRENCY = 16
 /**
  * The pause between failure probes sent through the database. Each probe costs four statements, and leases already
  * detect failures. A longer pause would show a dead node as live for longer if no node takes its slot.
  */
-const PROBE_REST_MS = 10_000
+const PROBE_PAUSE_MS = 10_000
 
 /** How long startup tolerates an unavailable database. A startup that takes longer than this to fail is not retried. */
 export const STORE_WAIT_MS = 5000
-const LOOK_MS = 200
+const STORE_CHECK_INTERVAL_MS = 200
 
 export interface OpenedEngine {
   /** The engine, which has not been started yet. */
@@ -37,12 +37,12 @@ export async function openEngine(
   data: Pick<EngineThreadData, 'nodeName' | 'store' | 'mesh' | 'durability' | 'repair' | 'past'>,
   open: OpenStore,
   clock: SystemClock,
-  isStandIn?: true,
+  isFailover?: true,
 ): Promise<OpenedEngine> {
   const { mesh } = data
   let engine!: Engine
-  const refused: Engine['refused'] = (...refusal) => engine.refused(...refusal)
-  const network = mesh === undefined ? undefined : await networkOf(mesh, open, refused)
+  const onRejected: Engine['refused'] = (...rejection) => engine.refused(...rejection)
+  const network = mesh === undefined ? undefined : await networkOf(mesh, open, onRejected)
   engine = new Engine(
     {
       clock,
@@ -51,12 +51,12 @@ export async function openEngine(
       network: network?.network,
       Mesh: network && (await import('../../engine/mesh/mesh.ts')).Mesh,
       makeToken: network?.makeToken,
-      isStandIn,
+      isStandIn: isFailover,
     },
     // A failover engine keeps the name of the node that it replaces.
     {
       ...optionsOf(data, open, network, (await open.store.space()).totalBytes),
-      name: isStandIn ? undefined : data.nodeName,
+      name: isFailover ? undefined : data.nodeName,
     },
   )
   return { engine, network }
@@ -66,39 +66,42 @@ export async function openEngine(
  * Starts the engine, but rejects if its database stays unavailable. The engine itself would wait forever without
  * reporting the error.
  */
-export async function startInTime(engine: Engine, { store }: Pick<EngineThreadData, 'store'>): Promise<void> {
-  const { promise: tooLong, reject } = Promise.withResolvers<never>()
-  let wellAt = performance.now()
-  const look = setInterval(() => {
-    const why = engine.storeWaits
-    if (why === undefined || store === undefined) wellAt = performance.now()
-    else if (performance.now() - wellAt >= STORE_WAIT_MS) reject(why)
-  }, LOOK_MS)
+export async function startWithStoreTimeout(
+  engine: Engine,
+  { store }: Pick<EngineThreadData, 'store'>,
+): Promise<void> {
+  const { promise: timedOut, reject } = Promise.withResolvers<never>()
+  let healthyAt = performance.now()
+  const checkTimer = setInterval(() => {
+    const why = engine.storeWriteError
+    if (why === undefined || store === undefined) healthyAt = performance.now()
+    else if (performance.now() - healthyAt >= STORE_WAIT_MS) reject(why)
+  }, STORE_CHECK_INTERVAL_MS)
   try {
-    await Promise.race([engine.start(), tooLong])
+    await Promise.race([engine.start(), timedOut])
   } finally {
-    clearInterval(look)
+    clearInterval(checkTimer)
   }
 }
 
 async function networkOf(
   mesh: MeshSettings,
   open: OpenStore,
-  refused: Engine['refused'],
+  onRejected: Engine['refused'],
 ): Promise<OpenedNetwork> {
   const { shared, store, slot } = open
   if (mesh.listen !== DATABASE || shared === undefined)
-    return openNetwork(meshOfSlot(mesh, slot), await keepingOf(open), refused)
+    return openNetwork(meshOfSlot(mesh, slot), await networkStorageOf(open), onRejected)
   const { openDatabaseNetwork } = await import('../network/database/network.ts')
   return openDatabaseNetwork(new DatabaseCredentials(store, shared), shared)
 }
 
-async function keepingOf({ path, store, shared }: OpenStore): Promise<NetworkKeeping> {
+async function networkStorageOf({ path, store, shared }: OpenStore): Promise<NetworkStorage> {
   if (shared !== undefined) {
     const isOfMesh = (await store.get(MESH_KEY)) !== undefined
     return { credentials: new DatabaseCredentials(store, shared), database: shared, isOfMesh }
   }
-  return path === undefined ? {} : { credentials: new MeshFiles(path) }
+  return path === undefined ? {} : { credentials: new FileCredentials(path) }
 }
 
 function meshOfSlot(mesh: MeshSettings, slot: number | undefined): MeshSettings {
@@ -130,10 +133,10 @@ function optionsOf(
   const journal = { ...store.journal, durability: data.durability, segmentBytesMax }
   const { join = [], foundsAlone, expect } = network ?? {}
   const isAdoptable = shared !== undefined
-  const probeRestMs = data.mesh?.listen === DATABASE ? PROBE_REST_MS : undefined
+  const probeRestMs = data.mesh?.listen === DATABASE ? PROBE_PAUSE_MS : undefined
   const remote = data.store && {
     database: databaseName(data.store),
-    dueLoader: { ...DEFAULT_OPTIONS.dueLoader, rangesAtOnce: RANGES_AT_ONCE },
+    dueLoader: { ...DEFAULT_OPTIONS.dueLoader, rangesAtOnce: RANGE_LOAD_CONCURRENCY },
   }
   return {
     ...remote,
@@ -159,7 +162,7 @@ function optionsOf(
         isInDatabase: data.store !== undefined,
         journal,
       },
-      past: { ...PAST_RUNS_DEFAULTS, ...data.past },
+      past: { ...RUN_HISTORY_DEFAULTS, ...data.past },
     },
   }
 }

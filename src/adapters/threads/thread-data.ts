@@ -1,7 +1,7 @@
 /** The startup data of an engine thread: the node's options after validation, with defaults applied. */
 
 import type { MessagePort } from 'node:worker_threads'
-import type { PastRunsOptions } from '../../engine/store/history/options.ts'
+import type { RunHistoryOptions } from '../../engine/store/history/options.ts'
 import type { MonitorSettings } from '../monitoring/monitor.ts'
 import type { NetworkSettings } from '../network/open-network.ts'
 
@@ -20,7 +20,7 @@ export interface EngineThreadData {
   readonly durability: 'sync' | 'interval'
   readonly repair: boolean
   /** Overrides for the run history's retention. */
-  readonly past: Partial<PastRunsOptions>
+  readonly past: Partial<RunHistoryOptions>
   /** Undefined for a standalone node. */
   readonly mesh: MeshSettings | undefined
   /** Undefined if the monitoring server is disabled. */

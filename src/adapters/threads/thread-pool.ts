@@ -10,46 +10,46 @@
 import { stat } from 'node:fs'
 
 /** A larger pool tolerates more hung calls, but also lets more memory-heavy jobs run concurrently. */
-const SIZE = '16'
-const PATIENCE_MS = 3000
-const REST_MS = 2000
+const POOL_SIZE = '16'
+const PROBE_TIMEOUT_MS = 3000
+const PROBE_INTERVAL_MS = 2000
 
-const USED_UP =
+const EXHAUSTED_WARNING =
   'Carillon cannot read or write data, because the libuv thread pool (files, DNS, crypto and zlib) has been busy for 3 s. Find the calls that block it, or start the process with more threads: UV_THREADPOOL_SIZE=64'
 
-let isOurs = false
+let didSetSize = false
 
 /** Requests a larger pool unless the user sets a size. Call this as early as possible. */
 export function widenThreadPool(): void {
   if (process.env.UV_THREADPOOL_SIZE !== undefined) return
-  process.env.UV_THREADPOOL_SIZE = SIZE
-  isOurs = true
+  process.env.UV_THREADPOOL_SIZE = POOL_SIZE
+  didSetSize = true
 }
 
 /** Starts the pool to fix its size, and then removes the variable so that child processes do not inherit it. */
 export function startThreadPool(): void {
-  if (!isOurs) return
-  isOurs = false
+  if (!didSetSize) return
+  didSetSize = false
   stat('/', () => undefined)
-  if (process.env.UV_THREADPOOL_SIZE === SIZE) delete process.env.UV_THREADPOOL_SIZE
+  if (process.env.UV_THREADPOOL_SIZE === POOL_SIZE) delete process.env.UV_THREADPOOL_SIZE
 }
 
 /** Probes the pool periodically and warns once if it is exhausted. */
-export function watchThreadPool(tell: (line: string) => void): void {
-  let isTold = false
-  const ask = (): void => {
-    let isAnswered = false
+export function watchThreadPool(warn: (line: string) => void): void {
+  let hasWarned = false
+  const probe = (): void => {
+    let isDone = false
     stat('/', () => {
-      isAnswered = true
-      if (!isTold) setTimeout(ask, REST_MS).unref()
+      isDone = true
+      if (!hasWarned) setTimeout(probe, PROBE_INTERVAL_MS).unref()
     })
-    const look = (): void => {
-      if (isAnswered) return
-      isTold = true
-      tell(USED_UP)
+    const check = (): void => {
+      if (isDone) return
+      hasWarned = true
+      warn(EXHAUSTED_WARNING)
     }
     // Process pending I/O first. After a system suspension, the timer fires before the completed probe's callback.
-    setTimeout(() => setImmediate(look), PATIENCE_MS).unref()
+    setTimeout(() => setImmediate(check), PROBE_TIMEOUT_MS).unref()
   }
-  ask()
+  probe()
 }

@@ -20,19 +20,19 @@ const FULL_AT = 0.5
 /** The V8 heap limit is this multiple of a run's limit, to leave room for retained memory. */
 const HEAP_FACTOR = 1.5
 /** Minimum interval between memory checks, which keeps them cheap for very short runs. */
-const LOOK_MS = 1
+const CHECK_INTERVAL_MS = 1
 /**
  * If a forced GC finds no leak, the next one waits for this multiple of its duration, unless the worker is over its
  * limit.
  */
-const REST_FACTOR = 20
+const GC_PAUSE_FACTOR = 20
 
 /** Returns the V8 heap size for a worker with the given memory limit. */
 export function heapMbOf(memoryMb: number): number {
   return Math.ceil(memoryMb * HEAP_FACTOR)
 }
 
-export interface LeftMemoryEvents {
+export interface RetainedMemoryEvents {
   /** Requests a replacement for this worker. */
   replace(): void
   /** Stops this worker from accepting runs. */
@@ -41,16 +41,16 @@ export interface LeftMemoryEvents {
   allow(bytes: number): void
 }
 
-export class LeftMemory {
-  readonly #events: LeftMemoryEvents
+export class RetainedMemoryMonitor {
+  readonly #events: RetainedMemoryEvents
   readonly #size: () => number
   readonly #limit: number
-  readonly #empty: number
+  readonly #initialBytes: number
   #allowed: number
   #isFirst = true
   #replaceAt: number
   #fullAt: number
-  #lookAt = 0
+  #nextCheckAt = 0
   #collectAt = 0
   #state: 'fine' | 'replaced' | 'full' = 'fine'
 
@@ -58,32 +58,32 @@ export class LeftMemory {
    * Create this before the first run. `memoryMb` limits the RSS of a process or the heap of a thread, and defaults to
    * V8's heap limit.
    */
-  constructor(memoryMb: number | undefined, isProcess: boolean, events: LeftMemoryEvents) {
+  constructor(memoryMb: number | undefined, isProcess: boolean, events: RetainedMemoryEvents) {
     this.#events = events
     this.#size = isProcess && memoryMb !== undefined ? process.memoryUsage.rss : heapBytes
     this.#limit = memoryMb === undefined ? getHeapStatistics().heap_size_limit : memoryMb * MIB
-    this.#empty = this.#size()
+    this.#initialBytes = this.#size()
     this.#allowed = this.#limit
-    this.#replaceAt = this.#empty + this.#room(this.#empty) * REPLACE_AT
+    this.#replaceAt = this.#initialBytes + this.#headroom(this.#initialBytes) * REPLACE_AT
     this.#fullAt = Number.POSITIVE_INFINITY
   }
 
   /** Checks the retained memory. Call this between runs. */
-  look(): void {
+  check(): void {
     const now = performance.now()
-    if (this.#state === 'full' || (now < this.#lookAt && !this.#isFirst)) return
+    if (this.#state === 'full' || (now < this.#nextCheckAt && !this.#isFirst)) return
     let size = this.#size()
     if (size > this.#replaceAt && this.#state === 'fine' && (size > this.#limit || now >= this.#collectAt)) {
-      collect()
+      collectGarbage()
       size = this.#size()
       const end = performance.now()
-      if (this.#isFirst) this.#settle(size)
+      if (this.#isFirst) this.#setBaseline(size)
       else if (size > this.#replaceAt) {
         this.#state = 'replaced'
         this.#events.replace()
-      } else this.#collectAt = end + REST_FACTOR * (end - now)
-    } else if (this.#isFirst) this.#settle(size)
-    this.#lookAt = performance.now() + LOOK_MS
+      } else this.#collectAt = end + GC_PAUSE_FACTOR * (end - now)
+    } else if (this.#isFirst) this.#setBaseline(size)
+    this.#nextCheckAt = performance.now() + CHECK_INTERVAL_MS
     this.#allow(size)
     if (this.#state === 'fine' || size <= this.#fullAt) return
     this.#state = 'full'
@@ -91,18 +91,18 @@ export class LeftMemory {
   }
 
   /** Sets the thresholds from the memory in use after the first run. */
-  #settle(size: number): void {
+  #setBaseline(size: number): void {
     this.#isFirst = false
-    this.#replaceAt = size + this.#room(size) * REPLACE_AT
-    this.#fullAt = size + this.#room(size) * FULL_AT
+    this.#replaceAt = size + this.#headroom(size) * REPLACE_AT
+    this.#fullAt = size + this.#headroom(size) * FULL_AT
   }
 
-  #room(size: number): number {
+  #headroom(size: number): number {
     return Math.max(this.#limit / 2, this.#limit - size)
   }
 
   #allow(size: number): void {
-    const allowed = Math.max(this.#limit, size + this.#limit - this.#empty)
+    const allowed = Math.max(this.#limit, size + this.#limit - this.#initialBytes)
     // A small change is not worth a message.
     if (Math.abs(allowed - this.#allowed) < this.#limit / 64) return
     this.#allowed = allowed
@@ -117,7 +117,7 @@ function heapBytes(): number {
 let gc: ((options: object) => void) | undefined
 
 /** Forces a full GC that returns memory to the operating system, so that garbage does not count as retained. */
-function collect(): void {
+function collectGarbage(): void {
   if (gc === undefined) {
     setFlagsFromString('--expose-gc')
     gc = runInNewContext('gc') as (options: object) => void

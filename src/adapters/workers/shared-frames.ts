@@ -14,14 +14,14 @@ import type { WorkerChannel, WorkerChannelEvents } from '../../ports/worker-chan
 import { REPLACE_THREAD } from './started-worker.ts'
 
 /** Header word indexes: total bytes read, total bytes written (both modulo 2^32), and whether a wake-up is pending. */
-const TAKEN = 0
-const WRITTEN = 1
-const WOKEN = 2
+const BYTES_READ = 0
+const BYTES_WRITTEN = 1
+const WAKE_PENDING = 2
 /** Byte offset of two doubles: the handle of the most recently started run, and its start time. */
 const START_AT = 16
-const HEAD_BYTES = 32
+const HEADER_BYTES = 32
 /** The ring's capacity, which must be a power of 2. A larger ring overflows less often while the engine is busy. */
-const ROOM_BYTES = 64 * 1024
+const RING_BYTES = 64 * 1024
 /** Larger frames go through postMessage, so that they do not fill the ring. */
 const FRAME_BYTES_MAX = 8 * 1024
 /** Size of a frame's header: a u32 sequence number and a u32 length. */
@@ -30,14 +30,14 @@ const ENTRY_BYTES = 8
 /** A posted message: a frame that bypassed the ring, or null as a wake-up. */
 export type FrameMessage = { readonly number: number; readonly bytes: Uint8Array } | null
 
-export function sharedFrames(): SharedArrayBuffer {
-  return new SharedArrayBuffer(HEAD_BYTES + ROOM_BYTES)
+export function allocateFrameRing(): SharedArrayBuffer {
+  return new SharedArrayBuffer(HEADER_BYTES + RING_BYTES)
 }
 
 export class SharedFrameWriter {
   readonly #words: Int32Array
-  readonly #room: Uint8Array
-  readonly #roomWords: Uint32Array
+  readonly #ring: Uint8Array
+  readonly #ringWords: Uint32Array
   readonly #start: Float64Array
   readonly #post: (message: FrameMessage) => void
   #number = 0
@@ -46,8 +46,8 @@ export class SharedFrameWriter {
   constructor(memory: SharedArrayBuffer, post: (message: FrameMessage) => void) {
     this.#words = new Int32Array(memory, 0, 4)
     this.#start = new Float64Array(memory, START_AT, 2)
-    this.#room = new Uint8Array(memory, HEAD_BYTES)
-    this.#roomWords = new Uint32Array(memory, HEAD_BYTES)
+    this.#ring = new Uint8Array(memory, HEADER_BYTES)
+    this.#ringWords = new Uint32Array(memory, HEADER_BYTES)
     this.#post = post
   }
 
@@ -57,20 +57,20 @@ export class SharedFrameWriter {
    */
   send(bytes: Uint8Array): void {
     const number = this.#number++
-    const used = (this.#written - Atomics.load(this.#words, TAKEN)) >>> 0
+    const used = (this.#written - Atomics.load(this.#words, BYTES_READ)) >>> 0
     const size = ENTRY_BYTES + padded(bytes.length)
-    if (number === 0 || bytes.length > FRAME_BYTES_MAX || used + size > ROOM_BYTES)
+    if (number === 0 || bytes.length > FRAME_BYTES_MAX || used + size > RING_BYTES)
       return this.#post({ number, bytes })
-    const at = this.#written & (ROOM_BYTES - 1)
-    this.#roomWords[at / 4] = number
-    this.#roomWords[((at + 4) & (ROOM_BYTES - 1)) / 4] = bytes.length
-    const from = (at + ENTRY_BYTES) & (ROOM_BYTES - 1)
-    const first = Math.min(bytes.length, ROOM_BYTES - from)
-    this.#room.set(first === bytes.length ? bytes : bytes.subarray(0, first), from)
-    if (first < bytes.length) this.#room.set(bytes.subarray(first), 0)
+    const at = this.#written & (RING_BYTES - 1)
+    this.#ringWords[at / 4] = number
+    this.#ringWords[((at + 4) & (RING_BYTES - 1)) / 4] = bytes.length
+    const from = (at + ENTRY_BYTES) & (RING_BYTES - 1)
+    const first = Math.min(bytes.length, RING_BYTES - from)
+    this.#ring.set(first === bytes.length ? bytes : bytes.subarray(0, first), from)
+    if (first < bytes.length) this.#ring.set(bytes.subarray(first), 0)
     this.#written = (this.#written + size) | 0
-    Atomics.store(this.#words, WRITTEN, this.#written)
-    if (Atomics.exchange(this.#words, WOKEN, 1) === 0) this.#post(null)
+    Atomics.store(this.#words, BYTES_WRITTEN, this.#written)
+    if (Atomics.exchange(this.#words, WAKE_PENDING, 1) === 0) this.#post(null)
   }
 
   /** Records the most recently started run. The engine reads this only if the thread dies. */
@@ -82,34 +82,34 @@ export class SharedFrameWriter {
 
 export class SharedFrameReader {
   readonly #words: Int32Array
-  readonly #room: Uint8Array
-  readonly #roomWords: Uint32Array
+  readonly #ring: Uint8Array
+  readonly #ringWords: Uint32Array
   readonly #start: Float64Array
   readonly #frame: (bytes: Uint8Array) => void
   /** Posted frames that are waiting for earlier frames, by sequence number. */
   readonly #early = new Map<number, Uint8Array>()
   #next = 0
-  #taken = 0
+  #bytesRead = 0
 
   /** Consecutive frames may be concatenated into one call of `frame`. */
   constructor(memory: SharedArrayBuffer, frame: (bytes: Uint8Array) => void) {
     this.#words = new Int32Array(memory, 0, 4)
     this.#start = new Float64Array(memory, START_AT, 2)
-    this.#room = new Uint8Array(memory, HEAD_BYTES)
-    this.#roomWords = new Uint32Array(memory, HEAD_BYTES)
+    this.#ring = new Uint8Array(memory, HEADER_BYTES)
+    this.#ringWords = new Uint32Array(memory, HEADER_BYTES)
     this.#frame = frame
   }
 
   message(message: FrameMessage): void {
     if (message !== null) this.#early.set(message.number, message.bytes)
     // Clear the flag before reading, so that any later write triggers another wake-up.
-    Atomics.store(this.#words, WOKEN, 0)
-    this.#takeAll()
+    Atomics.store(this.#words, WAKE_PENDING, 0)
+    this.#drain()
   }
 
   /** Delivers the remaining frames and the last run start. Call this after the exited thread's final message. */
   end(): void {
-    this.#takeAll()
+    this.#drain()
     const [handle, at] = this.#start as unknown as [number, number]
     if (handle === 0) return
     const out = new ByteWriter(64)
@@ -117,9 +117,9 @@ export class SharedFrameReader {
     this.#frame(out.take())
   }
 
-  #takeAll(): void {
+  #drain(): void {
     for (;;) {
-      const joined = this.#takeJoined()
+      const joined = this.#readConsecutive()
       if (joined !== undefined) this.#frame(joined)
       const early = this.#early.get(this.#next)
       // Any frame written in the meantime has triggered another wake-up.
@@ -130,9 +130,9 @@ export class SharedFrameReader {
   }
 
   /** Reads and concatenates consecutive frames from the ring, up to the next posted frame. */
-  #takeJoined(): Uint8Array | undefined {
-    const end = Atomics.load(this.#words, WRITTEN)
-    const from = this.#taken
+  #readConsecutive(): Uint8Array | undefined {
+    const end = Atomics.load(this.#words, BYTES_WRITTEN)
+    const from = this.#bytesRead
     let size = 0
     let to = from
     for (let next = this.#next; to !== end && this.#wordAt(to) === next >>> 0; next++) {
@@ -149,20 +149,20 @@ export class SharedFrameReader {
       at += length
       position = (position + ENTRY_BYTES + padded(length)) | 0
     }
-    this.#taken = to
-    Atomics.store(this.#words, TAKEN, to)
+    this.#bytesRead = to
+    Atomics.store(this.#words, BYTES_READ, to)
     return bytes
   }
 
   #wordAt(position: number): number {
-    return this.#roomWords[(position & (ROOM_BYTES - 1)) / 4] as number
+    return this.#ringWords[(position & (RING_BYTES - 1)) / 4] as number
   }
 
   #copy(bytes: Uint8Array, at: number, position: number, length: number): void {
-    const from = position & (ROOM_BYTES - 1)
-    const first = Math.min(length, ROOM_BYTES - from)
-    bytes.set(this.#room.subarray(from, from + first), at)
-    if (first < length) bytes.set(this.#room.subarray(0, length - first), at + first)
+    const from = position & (RING_BYTES - 1)
+    const first = Math.min(length, RING_BYTES - from)
+    bytes.set(this.#ring.subarray(from, from + first), at)
+    if (first < length) bytes.set(this.#ring.subarray(0, length - first), at + first)
   }
 }
 

@@ -6,7 +6,7 @@
 import { extname } from 'node:path'
 import { CarillonError } from '../../errors.ts'
 import type { Profile } from '../../model/task/policy.ts'
-import { rebuiltError, type WireError } from '../../model/wire/frame.ts'
+import { fromWireError, type WireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../ports/worker-channel.ts'
 
 /** The configuration of a handler's workers. It is sent to each worker, so it must be serializable. */
@@ -36,17 +36,17 @@ export interface WorkerSpec {
 export type WorkerReady = { readonly ready: true } | { readonly ready: false; readonly error: WireError }
 
 /** An empty frame to a worker asks it to finish its current runs and exit. */
-export const LEAVE: Uint8Array = new Uint8Array(0)
+export const DRAIN_FRAME: Uint8Array = new Uint8Array(0)
 
 /** An empty frame from a worker process requests a replacement. */
-export const REPLACE: Uint8Array = new Uint8Array(0)
+export const REPLACE_FRAME: Uint8Array = new Uint8Array(0)
 /** The message with which a worker thread requests a replacement. */
 export const REPLACE_THREAD = 'replace'
 /**
  * The first byte of a worker process's control frame that sets its memory allowance. A double with the byte count
  * follows.
  */
-export const ALLOW = 0
+export const MEMORY_ALLOWANCE_TAG = 0
 
 /** Returns the URL of the workers' entry point. It belongs to the `api` module, which adapters may not import. */
 export function workerHost(): URL {
@@ -54,7 +54,7 @@ export function workerHost(): URL {
 }
 
 /** Returns this process's Node flags for a worker, without those for eval, debugging, testing or watching. */
-export function plainFlags(): string[] {
+export function inheritableNodeFlags(): string[] {
   const flags = process.execArgv
   // With `node -e`, the flags include the script's text, so pass none.
   if (flags.some(flag => /^(-e|-p|-pe|--eval|--print|--input-type)\b/.test(flag))) return []
@@ -62,7 +62,7 @@ export function plainFlags(): string[] {
 }
 
 /** A handle to a worker thread or process. `closed` follows the last frame and describes how the worker exited. */
-export interface WorkerBody {
+export interface WorkerHandle {
   start(events: Required<WorkerChannelEvents> & { replace(): void }): void
   send(bytes: Uint8Array): void
   /** Kills the worker and everything that it started. */
@@ -79,37 +79,39 @@ export class StartedWorker implements WorkerChannel {
   /** Resolves once the worker has exited. */
   readonly ended: Promise<void>
   /** Resolves when the worker has retained too much memory and should be replaced. */
-  readonly isFull: Promise<void>
-  readonly #body: WorkerBody
+  readonly needsReplacement: Promise<void>
+  readonly #handle: WorkerHandle
   #events: WorkerChannelEvents | undefined
   #waiting: Uint8Array[] = []
-  #death: string | undefined
+  #exitReason: string | undefined
   #isReady = false
   #isClosed = false
 
-  constructor(body: WorkerBody) {
-    this.#body = body
+  constructor(handle: WorkerHandle) {
+    this.#handle = handle
     const ready = Promise.withResolvers<void>()
     const ended = Promise.withResolvers<void>()
     this.ready = ready.promise
     this.ready.catch(() => undefined)
     this.ended = ended.promise
     const full = Promise.withResolvers<void>()
-    this.isFull = full.promise
-    body.start({
+    this.needsReplacement = full.promise
+    handle.start({
       replace: full.resolve,
       frame: bytes => {
         if (this.#isReady) return this.#frame(bytes)
-        const answer = JSON.parse(Buffer.from(bytes).toString()) as WorkerReady
+        const message = JSON.parse(Buffer.from(bytes).toString()) as WorkerReady
         this.#isReady = true
-        if (answer.ready) ready.resolve()
-        else ready.reject(rebuiltError(answer.error))
+        if (message.ready) ready.resolve()
+        else ready.reject(fromWireError(message.error))
       },
-      closed: (death = 'the worker ended') => {
-        this.#death = death
-        ready.reject(new CarillonError('INVALID', `Cannot load the handler: ${death}`, { field: 'handler' }))
+      closed: (exitReason = 'the worker ended') => {
+        this.#exitReason = exitReason
+        ready.reject(
+          new CarillonError('INVALID', `Cannot load the handler: ${exitReason}`, { field: 'handler' }),
+        )
         ended.resolve()
-        if (!this.#isClosed) this.#events?.closed(death)
+        if (!this.#isClosed) this.#events?.closed(exitReason)
         this.#isClosed = true
       },
     })
@@ -118,18 +120,18 @@ export class StartedWorker implements WorkerChannel {
   start(events: WorkerChannelEvents): void {
     this.#events = events
     for (const bytes of this.#waiting.splice(0)) events.frame(bytes)
-    if (this.#death === undefined || this.#isClosed) return
+    if (this.#exitReason === undefined || this.#isClosed) return
     this.#isClosed = true
-    events.closed(this.#death)
+    events.closed(this.#exitReason)
   }
 
   send(bytes: Uint8Array): void {
-    if (this.#death === undefined) this.#body.send(bytes)
+    if (this.#exitReason === undefined) this.#handle.send(bytes)
   }
 
   close(): void {
     this.#isClosed = true
-    this.#body.kill()
+    this.#handle.kill()
   }
 
   #frame(bytes: Uint8Array): void {

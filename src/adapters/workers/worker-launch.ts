@@ -12,15 +12,15 @@ import type { Readable, Writable } from 'node:stream'
 import { fileURLToPath } from 'node:url'
 import { Worker as Thread } from 'node:worker_threads'
 import { startExitGuard } from '../shell/exit-guard.ts'
-import { plainShell } from '../shell/process-group.ts'
-import { StreamChannel, sendByStream } from '../threads/channels.ts'
+import { shellWithoutInheritedFiles } from '../shell/process-group.ts'
+import { createStreamSender, StreamChannel } from '../threads/channels.ts'
 import { heapMbOf } from './left-memory.ts'
-import { type FrameMessage, SharedFrameReader, sharedFrames } from './shared-frames.ts'
+import { allocateFrameRing, type FrameMessage, SharedFrameReader } from './shared-frames.ts'
 import {
-  ALLOW,
-  plainFlags,
+  inheritableNodeFlags,
+  MEMORY_ALLOWANCE_TAG,
   REPLACE_THREAD,
-  type WorkerBody,
+  type WorkerHandle,
   type WorkerSpec,
   workerHost,
 } from './started-worker.ts'
@@ -30,60 +30,60 @@ export interface ThreadWorkerData {
   readonly memory: SharedArrayBuffer
 }
 
-export function startWorkerThread(spec: WorkerSpec): WorkerBody {
+export function startWorkerThread(spec: WorkerSpec): WorkerHandle {
   const { memoryMb } = spec
-  const memory = sharedFrames()
+  const memory = allocateFrameRing()
   const thread = new Thread(workerHost(), {
     workerData: { spec, memory } satisfies ThreadWorkerData,
     name: `carillon ${spec.name}`,
-    execArgv: plainFlags(),
+    execArgv: inheritableNodeFlags(),
     ...(memoryMb === undefined ? {} : { resourceLimits: { maxOldGenerationSizeMb: heapMbOf(memoryMb) } }),
   })
   return {
     start({ frame, closed, replace }) {
-      let death: string | undefined
+      let exitReason: string | undefined
       const frames = new SharedFrameReader(memory, frame)
       thread.on('message', (message: FrameMessage | typeof REPLACE_THREAD) =>
         message === REPLACE_THREAD ? replace() : frames.message(message),
       )
       thread.on('error', error => {
-        death = deathBy(error, memoryMb)
+        exitReason = describeThreadCrash(error, memoryMb)
       })
       // Node emits 'exit' after all of the thread's messages.
       thread.on('exit', code => {
         frames.end()
-        closed(death ?? `the handler's thread ended with exit code ${code}`)
+        closed(exitReason ?? `the handler's thread ended with exit code ${code}`)
       })
     },
     send(bytes) {
       // Transfer the buffer instead of copying it if the frame fills it.
       const { buffer } = bytes
-      const isWhole = buffer instanceof ArrayBuffer && buffer.byteLength === bytes.byteLength
-      thread.postMessage(bytes, isWhole && bytes.length > 0 ? [buffer] : [])
+      const fillsBuffer = buffer instanceof ArrayBuffer && buffer.byteLength === bytes.byteLength
+      thread.postMessage(bytes, fillsBuffer && bytes.length > 0 ? [buffer] : [])
     },
     kill: () => void thread.terminate(),
   }
 }
 
 /** Describes why a thread crashed. The thrown value need not be an Error. */
-function deathBy(error: unknown, memoryMb: number | undefined): string {
+function describeThreadCrash(error: unknown, memoryMb: number | undefined): string {
   if ((error as { code?: unknown } | null)?.code === 'ERR_WORKER_OUT_OF_MEMORY')
     return `the handler's thread ran out of memory${memoryMb === undefined ? '' : ` (${memoryMb} MB)`}`
   return `the handler's thread crashed with an uncaught exception: ${error instanceof Error ? `${error.name}: ${error.message}` : String(error)}`
 }
 
 /** Interval between RSS checks. V8 limits only the heap, not buffers and other native memory. */
-const LOOK_MS = 250
+const MEMORY_CHECK_INTERVAL_MS = 250
 const PAGE_BYTES = 4096
 const MIB = 1024 * 1024
 
-export function startWorkerProcess(spec: WorkerSpec): WorkerBody {
+export function startWorkerProcess(spec: WorkerSpec): WorkerHandle {
   const { memoryMb } = spec
-  const { file, args } = plainShell('exec "$@"', [0, 1, 2, 3, 4])
+  const { file, args } = shellWithoutInheritedFiles('exec "$@"', [0, 1, 2, 3, 4])
   const heap = memoryMb === undefined ? [] : [`--max-old-space-size=${heapMbOf(memoryMb)}`]
   const program = [
     process.execPath,
-    ...plainFlags(),
+    ...inheritableNodeFlags(),
     ...heap,
     fileURLToPath(workerHost()),
     JSON.stringify(spec),
@@ -94,7 +94,10 @@ export function startWorkerProcess(spec: WorkerSpec): WorkerBody {
     // Descriptor 3 carries frames to the worker, and descriptor 4 carries frames from it.
     stdio: ['ignore', 'inherit', 'inherit', 'pipe', 'pipe'],
   })
-  const channel = new StreamChannel(child.stdio[4] as Readable, sendByStream(child.stdio[3] as Writable))
+  const channel = new StreamChannel(
+    child.stdio[4] as Readable,
+    createStreamSender(child.stdio[3] as Writable),
+  )
   const endGuard = child.pid === undefined ? undefined : startExitGuard('kill -9 -"$1"', [`${child.pid}`])
   const kill = (): void => {
     try {
@@ -105,29 +108,29 @@ export function startWorkerProcess(spec: WorkerSpec): WorkerBody {
   }
   return {
     start({ frame, closed, replace }) {
-      let death: string | undefined
+      let exitReason: string | undefined
       let allowed = (memoryMb ?? 0) * MIB
-      const take = (bytes: Uint8Array): void => {
+      const onFrame = (bytes: Uint8Array): void => {
         if (bytes.length === 0) replace()
-        else if (bytes[0] === ALLOW) allowed = Buffer.from(bytes).readDoubleLE(1)
+        else if (bytes[0] === MEMORY_ALLOWANCE_TAG) allowed = Buffer.from(bytes).readDoubleLE(1)
         else frame(bytes)
       }
       // Kill the worker if its stream closes or contains invalid frames.
-      channel.start({ frame: take, closed: kill })
+      channel.start({ frame: onFrame, closed: kill })
       const watch = watchMemory(child.pid, memoryMb === undefined ? undefined : () => allowed, () => {
-        death = `the handler's process used more than ${memoryMb} MB of memory`
+        exitReason = `the handler's process used more than ${memoryMb} MB of memory`
         kill()
       })
       child.once('error', error => closed(`the handler's process can't be started: ${error.message}`))
       child.once('exit', (code, signal) => {
         clearInterval(watch)
         const limit = signal === 'SIGABRT' && memoryMb !== undefined ? `, with a heap of ${memoryMb} MB` : ''
-        death ??= `the handler's process ended with ${signal ?? `exit code ${code}`}${limit}`
+        exitReason ??= `the handler's process ended with ${signal ?? `exit code ${code}`}${limit}`
         kill()
         endGuard?.()
       })
       // Wait for 'close' instead of 'exit', so that all of the worker's frames have been read.
-      child.once('close', () => closed(death as string))
+      child.once('close', () => closed(exitReason as string))
     },
     send: bytes => channel.send(bytes),
     kill,
@@ -142,7 +145,7 @@ function watchMemory(
   if (pid === undefined || allowed === undefined || process.platform !== 'linux') return undefined
   return setInterval(() => {
     if (residentBytes(pid) > allowed()) exceeded()
-  }, LOOK_MS).unref()
+  }, MEMORY_CHECK_INTERVAL_MS).unref()
 }
 
 /** Returns a process's RSS, or 0 if it has exited. */

@@ -9,7 +9,7 @@ import { type WireError, wireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import { exitGuardsEnded } from '../shell/exit-guard.ts'
 import { REAL_TIME } from '../system/real-time.ts'
-import { LEAVE, StartedWorker, type WorkerBody, type WorkerSpec } from './started-worker.ts'
+import { DRAIN_FRAME, StartedWorker, type WorkerHandle, type WorkerSpec } from './started-worker.ts'
 import { startWorkerProcess, startWorkerThread } from './worker-launch.ts'
 
 /** A request from the application thread to replace a handler's pool. The response is sent to `port`. */
@@ -26,11 +26,11 @@ export interface AttachRequest {
 }
 
 /** A request to persist run logs before the process exits. The application thread blocks until `saved` is set to 1. */
-export interface SaveRequest {
+export interface FlushLogsRequest {
   readonly saved: Int32Array
 }
 
-export interface PoolAnswer {
+export interface PoolResponse {
   readonly error: WireError | undefined
 }
 
@@ -45,7 +45,7 @@ export class WorkerPools {
   readonly #pools = new Set<WorkerPool>()
   readonly #current = new Map<string, WorkerPool>()
   /** The last queued request of each handler. Requests for one handler run sequentially. */
-  readonly #turns = new Map<string, Promise<void>>()
+  readonly #requestQueues = new Map<string, Promise<void>>()
   #isStopped = false
 
   constructor(parts: PoolsParts) {
@@ -53,19 +53,19 @@ export class WorkerPools {
   }
 
   request({ port, name, spec }: PoolRequest): void {
-    const answer = (error: WireError | undefined): void => {
-      port.postMessage({ error } satisfies PoolAnswer)
+    const respond = (error: WireError | undefined): void => {
+      port.postMessage({ error } satisfies PoolResponse)
       port.close()
     }
-    const before = this.#turns.get(name) ?? Promise.resolve()
+    const before = this.#requestQueues.get(name) ?? Promise.resolve()
     const turn = before.then(() => this.#replace(name, spec))
-    this.#turns.set(
+    this.#requestQueues.set(
       name,
       turn.catch(() => undefined),
     )
     turn.then(
-      () => answer(undefined),
-      (error: unknown) => answer(wireError(error)),
+      () => respond(undefined),
+      (error: unknown) => respond(wireError(error)),
     )
   }
 
@@ -83,17 +83,17 @@ export class WorkerPools {
     if (spec !== undefined) {
       const pool = new WorkerPool(name, {
         ...this.#parts,
-        start: () => new StartedWorker(startBody(spec)),
+        start: () => new StartedWorker(launchWorker(spec)),
       })
       this.#pools.add(pool)
       await pool.start(spec.count)
       this.#current.set(name, pool)
     } else this.#current.delete(name)
-    former?.leave()
+    former?.drain()
   }
 }
 
-function startBody(spec: WorkerSpec): WorkerBody {
+function launchWorker(spec: WorkerSpec): WorkerHandle {
   return spec.run === 'thread' ? startWorkerThread(spec) : startWorkerProcess(spec)
 }
 
@@ -105,7 +105,7 @@ interface PoolParts {
 }
 
 /** Backoff for a worker that fails to load its handler, for example while a deploy replaces the file. */
-const AGAIN = { firstMs: 500, mostMs: 30_000 }
+const RESTART_BACKOFF = { firstMs: 500, maxMs: 30_000 }
 
 /**
  * The workers of one handler. A dead worker is replaced immediately, or after a backoff if it never loaded the handler.
@@ -116,7 +116,7 @@ class WorkerPool {
   readonly #parts: PoolParts
   readonly #name: string
   readonly #workers = new Set<StartedWorker>()
-  readonly #over = new AbortController()
+  readonly #shutdown = new AbortController()
 
   constructor(name: string, parts: PoolParts) {
     this.#name = name
@@ -130,19 +130,19 @@ class WorkerPool {
   async start(count: number): Promise<void> {
     const first = this.#launch()
     await first.ready
-    this.#take(first)
-    for (let i = 1; i < count; i++) void this.#keepOne()
+    this.#supervise(first)
+    for (let i = 1; i < count; i++) void this.#startWithRetry()
   }
 
   /** Lets each worker finish its current run and exit. */
-  leave(): void {
-    this.#over.abort()
-    for (const worker of this.#workers) worker.send(LEAVE)
+  drain(): void {
+    this.#shutdown.abort()
+    for (const worker of this.#workers) worker.send(DRAIN_FRAME)
   }
 
   /** Kills all workers and resolves once they have exited. */
   async stop(): Promise<void> {
-    this.#over.abort()
+    this.#shutdown.abort()
     const workers = [...this.#workers]
     for (const worker of workers) worker.close()
     await Promise.all(workers.map(({ ended }) => ended))
@@ -155,25 +155,25 @@ class WorkerPool {
     return worker
   }
 
-  #take(worker: StartedWorker): void {
+  #supervise(worker: StartedWorker): void {
     this.#parts.attach(worker)
-    void Promise.race([worker.ended, worker.isFull]).then(() => this.#keepOne(worker))
+    void Promise.race([worker.ended, worker.needsReplacement]).then(() => this.#startWithRetry(worker))
   }
 
-  async #keepOne(former?: StartedWorker): Promise<void> {
-    for (let pauses = 0; !this.#over.signal.aborted; pauses++) {
+  async #startWithRetry(former?: StartedWorker): Promise<void> {
+    for (let pauses = 0; !this.#shutdown.signal.aborted; pauses++) {
       const worker = this.#launch()
       try {
         await worker.ready
-        if (this.#over.signal.aborted) worker.send(LEAVE)
-        this.#take(worker)
-        return former?.send(LEAVE)
+        if (this.#shutdown.signal.aborted) worker.send(DRAIN_FRAME)
+        this.#supervise(worker)
+        return former?.send(DRAIN_FRAME)
       } catch (error) {
-        if (this.#over.signal.aborted) return
+        if (this.#shutdown.signal.aborted) return
         this.#parts.log(
           `A worker for handler "${this.#name}" failed to start and will be restarted: ${(error as Error).message}`,
         )
-        await sleep(REAL_TIME, backoffMs(AGAIN, pauses), this.#over.signal)
+        await sleep(REAL_TIME, backoffMs(RESTART_BACKOFF, pauses), this.#shutdown.signal)
       }
     }
   }

@@ -14,10 +14,10 @@ export function hasRole(role: Role, needed: Role | 'anyone'): boolean {
 }
 
 /** The prefix of access keys. */
-export const KEY_HEAD = 'crk_'
+export const ACCESS_KEY_PREFIX = 'crk_'
 
 /** The caller name for requests that authenticate with a node's token instead of an access key. */
-export const OWNER = 'token'
+export const TOKEN_CALLER_NAME = 'token'
 
 /** Manages the access keys of the mesh. */
 export interface AccessKeyCalls {
@@ -35,12 +35,12 @@ export interface MemberApis {
   /** Lists the members' API addresses. The list may be incomplete if the mesh does not respond. */
   list(): Promise<readonly MemberApi[]>
   /** Returns true if a mesh member serves the dashboard from this origin. */
-  isPage(origin: string): Promise<boolean>
+  isDashboardOrigin(origin: string): Promise<boolean>
   /**
    * Returns true for any member's token. Every node accepts such a token, since its holder could create an access key
    * anyway.
    */
-  isToken(text: string): Promise<boolean>
+  isMemberToken(text: string): Promise<boolean>
 }
 
 /** An authenticated caller. */

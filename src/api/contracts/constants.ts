@@ -9,4 +9,4 @@ export const WAIT_MS_MAX = 60_000
 /**
  * Marks an Idempotency-Key that Carillon's HTTP client generated. If the user repeats the call, the key will differ.
  */
-export const MADE_KEY = 'made-'
+export const AUTO_KEY_PREFIX = 'made-'

@@ -1,13 +1,13 @@
 /** Validates `freeze()` options and waits until no handler is running. Shared by nodes, clients and the CLI. */
 
-import { CarillonError, PASSING_THERE } from '../../errors.ts'
+import { CarillonError, TRANSIENT_REMOTE_CODES } from '../../errors.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
 import {
   FREEZE_MS_MAX,
+  FREEZE_REASON_LENGTH_MAX,
   type FreezeProgress,
   type FreezeView,
   nodesText,
-  WHY_LENGTH_MAX,
 } from '../../model/task/freeze.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
@@ -15,8 +15,8 @@ import type { Clock } from '../../ports/clock.ts'
 import type { CommonCalls, FreezeOptions } from './common-calls.ts'
 
 /** How long a node has to confirm the freeze. This is long enough for the node to restart. */
-const SILENT_MS = 10_000
-const PAUSES = { firstMs: 20, mostMs: 250 }
+const CONFIRM_TIMEOUT_MS = 10_000
+const POLL_BACKOFF = { firstMs: 20, maxMs: 250 }
 
 /** Validates the options of `freeze()`. Throws INVALID. */
 export function checkedFreeze(options: FreezeOptions | undefined): {
@@ -27,48 +27,54 @@ export function checkedFreeze(options: FreezeOptions | undefined): {
   if (length === undefined) throw invalid('for', length, "the maximum duration of the freeze, such as '1h'")
   const forMs = parseDuration(length, 'for')
   if (forMs < 1000 || forMs > FREEZE_MS_MAX) throw invalid('for', length, 'a duration from 1 s to 30 days')
-  if (why !== undefined && (typeof why !== 'string' || why === '' || why.length > WHY_LENGTH_MAX))
-    throw invalid('why', why, `a string of 1 to ${WHY_LENGTH_MAX} characters`)
+  if (why !== undefined && (typeof why !== 'string' || why === '' || why.length > FREEZE_REASON_LENGTH_MAX))
+    throw invalid('why', why, `a string of 1 to ${FREEZE_REASON_LENGTH_MAX} characters`)
   if (wait !== undefined && typeof wait !== 'boolean') throw invalid('wait', wait, 'true or false')
   return { forMs, why }
 }
 
-interface Waiting {
+interface FreezeWaitOptions {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   readonly signal?: AbortSignal | undefined
   /** Called after each poll that shows that the freeze is not complete yet. */
-  readonly waits?: (progress: FreezeProgress) => Promise<void>
+  readonly onProgress?: (progress: FreezeProgress) => Promise<void>
 }
 
 /**
  * Resolves once all nodes are frozen until at least `wanted.until` and no handler is running. A rejection does not
  * cancel the freeze.
  */
-export async function untilStill(
+export async function waitUntilFrozen(
   node: Pick<CommonCalls, 'frozen'>,
   wanted: FreezeView,
-  { clock, signal, waits }: Waiting,
+  { clock, signal, onProgress: waits }: FreezeWaitOptions,
 ): Promise<FreezeView> {
-  let wholeAt = clock.monotonic()
+  let allRespondedAt = clock.monotonic()
   for (let pauses = 0; ; pauses++) {
     const progress = await node.frozen({ signal }).catch((error: unknown) => {
       // Tolerate transient errors, because the node being polled may be restarting.
-      const mayPass = error instanceof CarillonError && PASSING_THERE.has(error.code)
-      if (!mayPass || signal?.aborted === true || clock.monotonic() - wholeAt >= SILENT_MS) throw error
+      const isTransient = error instanceof CarillonError && TRANSIENT_REMOTE_CODES.has(error.code)
+      if (
+        !isTransient ||
+        signal?.aborted === true ||
+        clock.monotonic() - allRespondedAt >= CONFIRM_TIMEOUT_MS
+      )
+        throw error
     })
     if (progress !== undefined) {
       const { freeze, isStill, running, silent } = progress
-      if (freeze === null || freeze.until < wanted.until) throw endedEarly(freeze)
+      if (freeze === null || freeze.until < wanted.until) throw freezeEndedError(freeze)
       if (isStill) return freeze
-      if (silent.length === 0) wholeAt = clock.monotonic()
-      else if (running === 0 && clock.monotonic() - wholeAt >= SILENT_MS) throw unconfirmed(silent)
+      if (silent.length === 0) allRespondedAt = clock.monotonic()
+      else if (running === 0 && clock.monotonic() - allRespondedAt >= CONFIRM_TIMEOUT_MS)
+        throw unconfirmedError(silent)
       await waits?.(progress)
     }
-    await sleep(clock, backoffMs(PAUSES, pauses), signal)
+    await sleep(clock, backoffMs(POLL_BACKOFF, pauses), signal)
   }
 }
 
-function endedEarly(freeze: FreezeView | null): CarillonError {
+function freezeEndedError(freeze: FreezeView | null): CarillonError {
   return new CarillonError(
     'CONFLICT',
     freeze === null
@@ -77,7 +83,7 @@ function endedEarly(freeze: FreezeView | null): CarillonError {
   )
 }
 
-function unconfirmed(silent: readonly string[]): CarillonError {
+function unconfirmedError(silent: readonly string[]): CarillonError {
   return new CarillonError(
     'UNCONFIRMED',
     `The freeze was not confirmed by ${nodesText(silent)}. An unreachable node may still start runs. All other nodes are frozen and idle. ` +

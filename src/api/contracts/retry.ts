@@ -1,8 +1,8 @@
 /** Helpers for manual retries, shared by nodes and clients: selecting the run, changing the payload and dry runs. */
 
 import { CarillonError } from '../../errors.ts'
-import { mergePatched } from '../../lib/json.ts'
-import { notKept, wereUndone } from '../../model/task/held.ts'
+import { applyMergePatch } from '../../lib/json.ts'
+import { stepNotFoundError, stepsCompensatedError } from '../../model/task/held.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
 import type { CallOptions, CommonCalls, PayloadChange, RetryChange, RetryPlan } from './common-calls.ts'
 
@@ -26,9 +26,9 @@ export function retryPlanOf({ id, steps = [] }: RunView, from: string | undefine
   const own = steps.filter(({ kind }) => kind !== 'undo')
   const ended = own.filter(({ endedAt }) => endedAt !== null).map(({ name }) => name)
   const isUndone = own.length < steps.length
-  if (isUndone && from !== undefined) throw wereUndone(id)
+  if (isUndone && from !== undefined) throw stepsCompensatedError(id)
   const at = isUndone ? 0 : from === undefined ? ended.length : ended.indexOf(from)
-  if (at < 0) throw notKept(id, from ?? '', ended)
+  if (at < 0) throw stepNotFoundError(id, from ?? '', ended)
   return { run: id, kept: ended.slice(0, at), again: ended.slice(at) }
 }
 
@@ -49,13 +49,13 @@ export function changedPayload(task: TaskView, { payload, merge }: RetryChange):
       'CONFLICT',
       `Cannot retry with a new payload: task "${id}" is ${state}. The task must have failed permanently or be a workflow that is blocked by a code change.`,
     )
-  return merge === undefined ? payload : mergePatched(task.payload, merge)
+  return merge === undefined ? payload : applyMergePatch(task.payload, merge)
 }
 
 export function ignoresStepChanges({ ignoreStepChanges, asItIs }: RetryChange): boolean | undefined {
   return ignoreStepChanges ?? asItIs
 }
 
-export function isChange({ payload, merge }: PayloadChange): boolean {
+export function changesPayload({ payload, merge }: PayloadChange): boolean {
   return payload !== undefined || merge !== undefined
 }

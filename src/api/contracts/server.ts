@@ -23,7 +23,7 @@ export interface MountOptions {
 
 export interface MountedApi {
   /** Handles a request. Writes to `response` for Node.js-style servers, and otherwise returns a Fetch API Response. */
-  answer(request: object, response: object | undefined): Promise<Response | undefined>
+  handle(request: object, response: object | undefined): Promise<Response | undefined>
   /** Ends event streams and long polls, and rejects further requests. */
   close(): void
 }

@@ -101,7 +101,7 @@ export const END_BODY = Type.Object(
   { description: 'an object with the field runs', additionalProperties: false },
 )
 
-export const FETCHED = Type.Object({
+export const FETCH_RESPONSE = Type.Object({
   runs: Type.Array(
     Type.Object({
       lease: LEASE,
@@ -121,7 +121,7 @@ export const FETCHED = Type.Object({
     }),
   ),
 })
-export const OVER = Type.Object({
+export const HEARTBEAT_RESPONSE = Type.Object({
   over: Type.Array(
     Type.Object({
       lease: LEASE,
@@ -130,23 +130,23 @@ export const OVER = Type.Object({
     'the runs that the worker must stop, because their leases have ended',
   ),
 })
-export const ENDED = Type.Object({
+export const END_RESPONSE = Type.Object({
   done: Type.Integer(),
   refused: Type.Array(Type.Object({ lease: LEASE, code: Type.String(), message: Type.String() })),
 })
 
 export type FetchOptions = Static<typeof FETCH_BODY>
-export type FetchedRun = Static<typeof FETCHED>['runs'][number]
-export type HeldRun = Static<typeof HEARTBEAT_BODY>['runs'][number]
+export type FetchedRun = Static<typeof FETCH_RESPONSE>['runs'][number]
+export type RunHeartbeat = Static<typeof HEARTBEAT_BODY>['runs'][number]
 export type RunEnd = Static<typeof END_BODY>['runs'][number]
-export type OverRun = Static<typeof OVER>['over'][number]
-export type EndAnswer = Static<typeof ENDED>
+export type RevokedLease = Static<typeof HEARTBEAT_RESPONSE>['over'][number]
+export type EndResponse = Static<typeof END_RESPONSE>
 
 /** The node's side of the protocol for workers that poll for runs over HTTP. */
 export interface WorkerCalls {
   /** Resolves as soon as runs are available, or with an empty array after `options.wait`. */
   fetch(options: FetchOptions, signal: AbortSignal): Promise<readonly FetchedRun[]>
   /** Renews the leases of these runs. Returns the runs that the worker must stop. */
-  heartbeat(runs: readonly HeldRun[]): readonly OverRun[]
-  end(runs: readonly RunEnd[]): EndAnswer
+  heartbeat(runs: readonly RunHeartbeat[]): readonly RevokedLease[]
+  end(runs: readonly RunEnd[]): EndResponse
 }

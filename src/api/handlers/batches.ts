@@ -9,8 +9,8 @@ import type { Duration } from '../../model/task/options/options.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { AbortReason } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { abortRun, completed, failed } from './inline-executor.ts'
-import { type PayloadSchema, runWithPayload } from './payload-schema.ts'
+import { abortRun, completeAttempt, failAttempt } from './inline-executor.ts'
+import { type PayloadSchema, withValidatedPayload } from './payload-schema.ts'
 import type { Executor, ExecutorHost, HandlerRun } from './run.ts'
 
 /** Controls how runs are grouped for a batch handler. */
@@ -24,7 +24,7 @@ export interface BatchOptions {
   readonly wait?: Duration | undefined
 }
 
-export interface Batches {
+export interface BatchConfig {
   readonly handler: (runs: readonly HandlerRun[]) => unknown
   readonly payload: PayloadSchema | undefined
   readonly max: number
@@ -36,7 +36,7 @@ interface BatchParts {
   /** Maximum number of concurrent batches. */
   readonly concurrency: number
   /** Called when the executor's `capacity` changes. */
-  readonly changed: () => void
+  readonly onCapacityChanged: () => void
 }
 
 const BATCH_MAX = 1000
@@ -52,44 +52,45 @@ export function checkBatch(batch: number | BatchOptions): { readonly max: number
   return { max, waitMs }
 }
 
-export function batchesOf(
+export function createBatchConfig(
   batch: number | BatchOptions,
   {
     handler,
     payload,
   }: { readonly handler: (of: unknown) => unknown; readonly payload: PayloadSchema | undefined },
-): Batches {
+): BatchConfig {
   return { ...checkBatch(batch), handler, payload }
 }
 
 export class BatchExecutor implements Executor {
-  readonly #batches: Batches
+  readonly #config: BatchConfig
   readonly #parts: BatchParts
   #waiting: HandlerRun[] = []
   #host: ExecutorHost | undefined
   /** The sizes of the batches in flight. */
-  readonly #busy = new Set<{ readonly size: number }>()
+  readonly #activeBatches = new Set<{ readonly size: number }>()
   /** True if the start of the next batch has been scheduled. */
-  #isDue = false
+  #isStartScheduled = false
 
-  constructor(batches: Batches, parts: BatchParts) {
-    this.#batches = batches
+  constructor(batches: BatchConfig, parts: BatchParts) {
+    this.#config = batches
     this.#parts = parts
   }
 
   /** The number of runs that the executor can hold, including those in flight. */
   get capacity(): number {
-    let capacity = (this.#parts.concurrency - this.#busy.size) * this.#batches.max
-    for (const { size } of this.#busy) capacity += size
+    let capacity = (this.#parts.concurrency - this.#activeBatches.size) * this.#config.max
+    for (const { size } of this.#activeBatches) capacity += size
     return capacity
   }
 
   start(run: HandlerRun, host: ExecutorHost): void {
     this.#host = host
     // The run was in transit when the last batch slot filled. Return it, since another process may have capacity.
-    if (this.#busy.size >= this.#parts.concurrency) return host.ended(run, 'unstarted', undefined, true)
+    if (this.#activeBatches.size >= this.#parts.concurrency)
+      return host.ended(run, 'unstarted', undefined, true)
     this.#waiting.push(run)
-    this.#look()
+    this.#scheduleBatch()
   }
 
   release(): void {
@@ -103,60 +104,61 @@ export class BatchExecutor implements Executor {
     this.#host?.ended(run, 'unstarted', undefined, true)
   }
 
-  #look(): void {
-    const { max, waitMs } = this.#batches
-    if (this.#waiting.length === 0 || this.#busy.size >= this.#parts.concurrency) return
+  #scheduleBatch(): void {
+    const { max, waitMs } = this.#config
+    if (this.#waiting.length === 0 || this.#activeBatches.size >= this.#parts.concurrency) return
     const isFull = this.#waiting.length >= max
-    if (this.#isDue && !isFull) return
-    this.#isDue = true
+    if (this.#isStartScheduled && !isFull) return
+    this.#isStartScheduled = true
     const begin = (): void => {
-      this.#isDue = false
+      this.#isStartScheduled = false
       // Check again, because a full batch may have started in the meantime.
-      if (this.#waiting.length > 0 && this.#busy.size < this.#parts.concurrency) void this.#carryOut()
+      if (this.#waiting.length > 0 && this.#activeBatches.size < this.#parts.concurrency)
+        void this.#executeBatch()
     }
     // Defer even without a wait time, so that the other runs from the same message join the batch.
     if (isFull || waitMs === 0) this.#parts.clock.defer(begin)
     else this.#parts.clock.setTimer(waitMs, begin)
   }
 
-  async #carryOut(): Promise<void> {
-    const { max, handler } = this.#batches
+  async #executeBatch(): Promise<void> {
+    const { max, handler } = this.#config
     const host = this.#host as ExecutorHost
     const taken = this.#waiting.splice(0, max)
     const batch = { size: taken.length }
-    this.#busy.add(batch)
-    this.#parts.changed()
+    this.#activeBatches.add(batch)
+    this.#parts.onCapacityChanged()
     const runs: HandlerRun[] = []
     for (const run of taken) {
       Object.assign(run, WITHOUT_STEPS)
       host.started(run)
-      if (await this.#isFit(run, host)) runs.push(run)
+      if (await this.#validatePayload(run, host)) runs.push(run)
     }
     if (runs.length > 0)
       try {
         const results = resultsOf(await handler(runs), runs.length)
         for (const [i, run] of runs.entries()) {
           const result = results[i]
-          if (result instanceof Error) failed(run, host, result, true)
-          else completed(run, host, result, true)
+          if (result instanceof Error) failAttempt(run, host, result, true)
+          else completeAttempt(run, host, result, true)
         }
       } catch (error) {
-        for (const run of runs) failed(run, host, error, true)
+        for (const run of runs) failAttempt(run, host, error, true)
       }
-    this.#busy.delete(batch)
-    this.#parts.changed()
-    this.#look()
+    this.#activeBatches.delete(batch)
+    this.#parts.onCapacityChanged()
+    this.#scheduleBatch()
   }
 
   /** Validates a run's payload. An invalid payload fails only that run, not the batch. */
-  async #isFit(run: HandlerRun, host: ExecutorHost): Promise<boolean> {
-    const { payload } = this.#batches
+  async #validatePayload(run: HandlerRun, host: ExecutorHost): Promise<boolean> {
+    const { payload } = this.#config
     if (payload === undefined) return true
     try {
-      await runWithPayload(payload, run)
+      await withValidatedPayload(payload, run)
       return true
     } catch (error) {
-      failed(run, host, error, true)
+      failAttempt(run, host, error, true)
       return false
     }
   }

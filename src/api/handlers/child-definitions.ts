@@ -3,20 +3,22 @@
 import { CarillonError } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
 import { type DefinitionInput, type FailedChild, writeDefinition } from '../../model/task/definition.ts'
-import { callerOf, followUpHead, followUpId, hashText } from '../../model/task/derived-ids.ts'
-import { idAt, placeOf } from '../../model/task/ids.ts'
+import { callerIdOfRun, followUpId, followUpIdPrefix, hashText } from '../../model/task/derived-ids.ts'
+import { findIdInSlot, hashSlotOfSequence } from '../../model/task/ids.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
 import { PROFILES, type Profile, policyText } from '../../model/task/policy.ts'
-import { withinItsMinute } from '../../model/task/schedule/auto-jitter.ts'
+import { limitJitterToMinute } from '../../model/task/schedule/auto-jitter.ts'
 import type { EngineCalls } from '../calls.ts'
-import type { HandlerRun, RunHost, StepsOfRuns } from './run.ts'
+import type { HandlerRun, RunHost, WorkflowServices } from './run.ts'
 import { tracing } from './tracing.ts'
 
-export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pick<StepsOfRuns, 'child'> {
+export class ChildDefinitions
+  implements Pick<RunHost, 'followUp' | 'owned'>, Pick<WorkflowServices, 'child'>
+{
   readonly #defaults: TaskDefaults
-  readonly #what: string
+  readonly #hostKind: string
   readonly #engineCalls: Pick<EngineCalls, 'call'>
   readonly #check: (task: DefinitionInput) => void
 
@@ -26,13 +28,13 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
    */
   constructor(
     defaults: TaskDefaults,
-    what: string,
+    hostKind: string,
     engineCalls: Pick<EngineCalls, 'call'>,
     check: (task: DefinitionInput) => void = () => undefined,
   ) {
     this.#check = check
     this.#defaults = defaults
-    this.#what = what
+    this.#hostKind = hostKind
     this.#engineCalls = engineCalls
   }
 
@@ -65,26 +67,28 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
       throw invalid(
         field,
         given ?? key,
-        `this option to be omitted, because run.schedule() generates the task's id. Use ${this.#what}.schedule() to set the ${field}`,
+        `this option to be omitted, because run.schedule() generates the task's id. Use ${this.#hostKind}.schedule() to set the ${field}`,
       )
     }
     if (task?.when !== undefined)
       throw invalid(
         'when',
         task.when,
-        `this option to be omitted, because run.schedule() does not support dependencies. Use ${this.#what}.schedule() for a task that waits for other tasks`,
+        `this option to be omitted, because run.schedule() does not support dependencies. Use ${this.#hostKind}.schedule() for a task that waits for other tasks`,
       )
-    const by = step === undefined ? '' : `/s${hashText(step).slice(0, 12)}`
-    const made = followUpId(`${followUpHead(run.idempotencyKey)}${by}`, index)
+    const stepSuffix = step === undefined ? '' : `/s${hashText(step).slice(0, 12)}`
+    const baseId = followUpId(`${followUpIdPrefix(run.idempotencyKey)}${stepSuffix}`, index)
     const trace = tracing()?.current()
     const defined = defineTask(task, this.#defaults)
     this.#check(defined)
     const { inOrder, tenant = '' } = task
     const id =
-      inOrder === true ? idAt(placeOf(defined.name, tenant), n => (n === 0 ? made : `${made}.${n}`)) : made
-    const schedule = withinItsMinute(defined.schedule, defined.madeAt)
+      inOrder === true
+        ? findIdInSlot(hashSlotOfSequence(defined.name, tenant), n => (n === 0 ? baseId : `${baseId}.${n}`))
+        : baseId
+    const schedule = limitJitterToMinute(defined.schedule, defined.madeAt)
     const input: DefinitionInput = { ...defined, schedule, id, isGenerated: false, ifAbsent: true, trace }
-    return { id, bytes: definitionOf(input, `${run.idempotencyKey}${by}`, index + 1) }
+    return { id, bytes: encodeChildDefinition(input, `${run.idempotencyKey}${stepSuffix}`, index + 1) }
   }
 
   child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array {
@@ -105,7 +109,7 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
       throw invalid(
         'inOrder',
         true,
-        `this option to be omitted for a child task. Use ${this.#what}.schedule() for tasks that must run in order`,
+        `this option to be omitted for a child task. Use ${this.#hostKind}.schedule() for tasks that must run in order`,
       )
     if (input.schedule.kind !== 'at')
       throw invalid(
@@ -114,7 +118,7 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
         'a child task that runs once, without every, cron or when',
       )
     const parent = { task: message.taskId, life: message.life, instant: message.scheduledAt, child }
-    return definitionOf(
+    return encodeChildDefinition(
       { ...input, id, isGenerated: false, ifAbsent: true, extras: { parent, ...again } },
       `${idempotencyKey} ${id}`,
       1,
@@ -123,7 +127,7 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
 }
 
 /** Returns the default task options for the profile of a node or client. */
-export function defaultsOf(
+export function createTaskDefaults(
   profile: Profile,
   parts: Pick<TaskDefaults, 'mintId' | 'idOfKey' | 'now'>,
 ): TaskDefaults {
@@ -132,8 +136,8 @@ export function defaultsOf(
 }
 
 /** Encodes a task definition with a deterministic request ID, derived from `run` and `number`. */
-function definitionOf(input: DefinitionInput, run: string, number: number): Uint8Array {
+function encodeChildDefinition(input: DefinitionInput, run: string, number: number): Uint8Array {
   const out = new ByteWriter(512)
-  writeDefinition(out, input, callerOf(run), number)
+  writeDefinition(out, input, callerIdOfRun(run), number)
   return out.take()
 }

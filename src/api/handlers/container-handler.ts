@@ -14,13 +14,13 @@ import type { AnyHandler } from './inline-executor.ts'
 import type { HandlerRun } from './run.ts'
 
 /** EX_DATAERR from sysexits.h. The payload is invalid, so a retry cannot succeed. */
-const WRONG_DATA = 65
+const EXIT_INVALID_PAYLOAD = 65
 /** The exit code of Docker and Podman when they cannot start the container. */
-const NOT_RUN = 125
+const EXIT_START_FAILED = 125
 /** Matches the generic help line that Docker and Podman print after the actual error. */
-const HINT = /^(?:Run|See) '(?:docker|podman) /
+const HELP_LINE = /^(?:Run|See) '(?:docker|podman) /
 /** The exit code that shells report for SIGKILL (128 + 9). */
-const KILLED = 137
+const EXIT_KILLED = 137
 
 export function containerHandler(spec: ContainerSpec, graceMs: number): AnyHandler {
   return async run => {
@@ -33,7 +33,7 @@ export function containerHandler(spec: ContainerSpec, graceMs: number): AnyHandl
       graceMs,
       signal,
       line: text => {
-        if (!HINT.test(text)) last = text
+        if (!HELP_LINE.test(text)) last = text
         run.log('%s', text)
       },
     })
@@ -44,11 +44,11 @@ export function containerHandler(spec: ContainerSpec, graceMs: number): AnyHandl
     if (signal.aborted) throw signal.reason
     if (exitCode === 0) return resultOf(output)
     const why = last === '' ? '' : `: ${last.slice(0, 500)}`
-    if (exitCode === WRONG_DATA)
-      throw fatal(`The container rejected its payload (exit code ${WRONG_DATA})${why}`)
-    if (exitCode === NOT_RUN && spec.runtime !== 'runc')
+    if (exitCode === EXIT_INVALID_PAYLOAD)
+      throw fatal(`The container rejected its payload (exit code ${EXIT_INVALID_PAYLOAD})${why}`)
+    if (exitCode === EXIT_START_FAILED && spec.runtime !== 'runc')
       throw new Error(`${spec.runtime} could not run the container${why}`)
-    throw new Error(`The container exited with code ${exitCode}${memoryOf(exitCode, spec)}${why}`)
+    throw new Error(`The container exited with code ${exitCode}${describeKill(exitCode, spec)}${why}`)
   }
 }
 
@@ -103,8 +103,8 @@ function resultOf(output: string): unknown {
   }
 }
 
-function memoryOf(exitCode: number | null, { memoryMb }: ContainerSpec): string {
-  if (exitCode !== KILLED) return ''
+function describeKill(exitCode: number | null, { memoryMb }: ContainerSpec): string {
+  if (exitCode !== EXIT_KILLED) return ''
   return memoryMb === undefined
     ? ' (killed)'
     : ` (killed, probably for exceeding its memory limit of ${memoryMb} MB)`

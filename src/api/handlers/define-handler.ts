@@ -3,17 +3,17 @@
  * result is an ordinary function of one run, so tests can call it directly.
  */
 
-import { handlerLimitOf, type LimitOptions } from '../../model/task/limits.ts'
+import { type LimitOptions, parseHandlerLimit } from '../../model/task/limits.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
-import { isOfTask, optionsOf } from '../call-options.ts'
-import { type Batches, type BatchOptions, batchesOf, checkBatch } from './batches.ts'
+import { checkedCallOptions, isTaskOption } from '../call-options.ts'
+import { type BatchConfig, type BatchOptions, checkBatch, createBatchConfig } from './batches.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import {
   type InputOf,
   isPayloadSchema,
   type OutputOf,
   type PayloadSchema,
-  runWithPayload,
+  withValidatedPayload,
 } from './payload-schema.ts'
 import type { HandlerRun, Run } from './run.ts'
 
@@ -77,12 +77,12 @@ export type AnyHandlerOptions<Options extends HandlerOptions> = HandlerOptions e
   : never
 
 /** The metadata that `defineHandler()` attaches to a function. */
-interface Defined {
+interface HandlerMetadata {
   readonly options: HandlerOptions
   /** The user's original function. Missing if an older version of the package defined the handler. */
   readonly handler?: (of: unknown) => unknown
   /** Undefined unless this is a batch handler. */
-  readonly batches: Batches | undefined
+  readonly batches: BatchConfig | undefined
 }
 
 /**
@@ -95,7 +95,7 @@ type OneByOne = HandlerOptions & { readonly batch?: undefined }
 type InBatches = HandlerOptions & { readonly batch: number | BatchOptions }
 
 /** A global symbol, so that all installed copies of the package recognize each other's handlers. */
-const DEFINED = Symbol.for('carillon.handler')
+const HANDLER_METADATA = Symbol.for('carillon.handler')
 
 /**
  * Attaches options to a handler, for use in the `handlers` option or in a handlers file. The result is an
@@ -160,58 +160,59 @@ export function defineHandler<
   handler: (run: Run<Payload>) => Result,
 ): (run: RunArgument<Payload>) => Result
 export function defineHandler(options: HandlerOptions, handler: (of: never) => unknown): AnyHandler {
-  return defined(handlerOptionsOf(options), handler as (of: unknown) => unknown)
+  return attachHandlerOptions(handlerOptionsOf(options), handler as (of: unknown) => unknown)
 }
 
 /**
  * Like `defineHandler()`, for options that are already validated. They override options already attached to the
  * handler.
  */
-export function defined(options: HandlerOptions, handler: (of: unknown) => unknown): AnyHandler {
-  const before = definedIn(handler)
-  if (before?.handler !== undefined) return defined({ ...before.options, ...options }, before.handler)
+export function attachHandlerOptions(options: HandlerOptions, handler: (of: unknown) => unknown): AnyHandler {
+  const before = getHandlerMetadata(handler)
+  if (before?.handler !== undefined)
+    return attachHandlerOptions({ ...before.options, ...options }, before.handler)
   const { payload, batch } = options
-  const batches = batch === undefined ? undefined : batchesOf(batch, { handler, payload })
+  const batches = batch === undefined ? undefined : createBatchConfig(batch, { handler, payload })
   // Wrap the user's function instead of modifying it, because it may be defined twice with different options.
   const one =
     batches === undefined
       ? (run: unknown) => handler(run)
-      : async (run: unknown) => onlyOf(await handler([run]))
-  return Object.assign(payload === undefined ? one : checkedFirst(payload, one), {
-    [DEFINED]: { options, handler, batches } satisfies Defined,
+      : async (run: unknown) => unwrapSingleResult(await handler([run]))
+  return Object.assign(payload === undefined ? one : withPayloadValidation(payload, one), {
+    [HANDLER_METADATA]: { options, handler, batches } satisfies HandlerMetadata,
   }) as AnyHandler
 }
 
 /** Returns the metadata from `defineHandler()`, or undefined for a plain function. */
-export function definedIn(handler: unknown): Defined | undefined {
-  return (handler as { readonly [DEFINED]?: Defined })[DEFINED]
+export function getHandlerMetadata(handler: unknown): HandlerMetadata | undefined {
+  return (handler as { readonly [HANDLER_METADATA]?: HandlerMetadata })[HANDLER_METADATA]
 }
 
 /** Returns the source code of the user's function, which is used to detect workflow code changes. */
 export function sourceOf(handler: AnyHandler): string {
-  return String(definedIn(handler)?.handler ?? handler)
+  return String(getHandlerMetadata(handler)?.handler ?? handler)
 }
 
-function checkedFirst(schema: PayloadSchema, handler: (run: unknown) => unknown): AnyHandler {
+function withPayloadValidation(schema: PayloadSchema, handler: (run: unknown) => unknown): AnyHandler {
   return (run: HandlerRun) => {
-    const checked = runWithPayload(schema, run)
+    const checked = withValidatedPayload(schema, run)
     return checked instanceof Promise ? checked.then(handler) : handler(checked)
   }
 }
 
-function onlyOf(results: unknown): unknown {
+function unwrapSingleResult(results: unknown): unknown {
   const only = Array.isArray(results) ? results[0] : undefined
   if (only instanceof Error) throw only
   return only
 }
 
-const KNOWN = ['concurrency', 'limit', 'version', 'capture', 'payload', 'batch', 'broadcast'] as const
+const OPTION_NAMES = ['concurrency', 'limit', 'version', 'capture', 'payload', 'batch', 'broadcast'] as const
 
 /** Validates handler options. Throws INVALID. */
 export function handlerOptionsOf(options: HandlerOptions | undefined): HandlerOptions {
-  const checked = optionsOf(options, KNOWN, adviceForHandler)
+  const checked = checkedCallOptions(options, OPTION_NAMES, adviceForHandler)
   checkCount('concurrency', checked.concurrency, CONCURRENCY_MAX)
-  if (checked.limit !== undefined) handlerLimitOf(checked.limit)
+  if (checked.limit !== undefined) parseHandlerLimit(checked.limit)
   checkCount('version', checked.version, VERSION_MAX)
   if (checked.capture !== undefined && checked.capture !== 'console')
     throw invalid('capture', checked.capture, "'console'")
@@ -227,13 +228,13 @@ export function handlerOptionsOf(options: HandlerOptions | undefined): HandlerOp
   return checked
 }
 
-function checkCount(field: string, value: number | undefined, most: number): void {
-  if (value === undefined || (Number.isSafeInteger(value) && value >= 1 && value <= most)) return
-  throw invalid(field, value, `a whole number from 1 to ${most}`)
+function checkCount(field: string, value: number | undefined, max: number): void {
+  if (value === undefined || (Number.isSafeInteger(value) && value >= 1 && value <= max)) return
+  throw invalid(field, value, `a whole number from 1 to ${max}`)
 }
 
 /** Names of the concurrency option in BullMQ, Agenda and pg-boss. */
-const CONCURRENCY = [
+const CONCURRENCY_ALIASES = [
   'teamsize',
   'teamconcurrency',
   'localconcurrency',
@@ -241,7 +242,7 @@ const CONCURRENCY = [
   'parallel',
   'locklimit',
 ]
-const OF_TASK = [
+const TASK_OPTION_ALIASES = [
   'attempts',
   'retries',
   'retrylimit',
@@ -254,11 +255,11 @@ const OF_TASK = [
 
 function adviceForHandler(name: string): string | undefined {
   const plain = name.toLowerCase()
-  if (CONCURRENCY.includes(plain)) return 'write concurrency'
+  if (CONCURRENCY_ALIASES.includes(plain)) return 'write concurrency'
   if (plain === 'limiter' || plain === 'ratelimit') return "write limit, like limit: { rate: '100/m' }"
   if (plain === 'batchsize') return 'write batch'
   if (plain.startsWith('polling')) return 'remove it, because Carillon does not poll for tasks'
-  return isOfTask(name) || OF_TASK.includes(plain)
+  return isTaskOption(name) || TASK_OPTION_ALIASES.includes(plain)
     ? 'it is a task option, so pass it to schedule()'
     : undefined
 }

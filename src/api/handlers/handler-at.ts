@@ -13,11 +13,11 @@ import { HttpHandler } from './http-handler.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import {
   type ContainerOptions,
-  checkedContainerPlace,
-  checkedFilePlace,
-  checkedHttpPlace,
   type HandlerAtOptions,
   type HttpOptions,
+  parseContainerOptions,
+  parseFileOptions,
+  parseHttpOptions,
 } from './place-options.ts'
 
 /**
@@ -31,25 +31,25 @@ export type HandlerOf<M> = (M extends { readonly default: infer F } ? F : M) ext
   : Handler
 
 /** The configuration of a handler's dedicated threads or processes. */
-export interface WorkersPlace {
+export interface WorkerPoolPlacement {
   readonly run: 'thread' | 'process'
   readonly file: string
   readonly graceMs: number
   readonly memoryMb: number | undefined
 }
 
-export interface Place {
+export interface HandlerPlacement {
   readonly options: HandlerOptions
   /** Loads the handler into this thread. Rejects with INVALID if loading fails. */
   readonly load: () => Promise<AnyHandler>
   /** Undefined if the handler is called in the application thread. */
-  readonly workers?: WorkersPlace | undefined
+  readonly workers?: WorkerPoolPlacement | undefined
   /** Releases resources that are reused between runs, such as HTTP connections. */
   readonly close?: (() => void) | undefined
 }
 
 /** A global symbol, because a handlers file and the CLI may load different copies of the package. */
-const PLACE = Symbol.for('carillon.place')
+const PLACEMENT = Symbol.for('carillon.place')
 
 /**
  * Creates a handler from a file's default export or from an HTTP endpoint. The `run` option selects where the
@@ -73,43 +73,43 @@ export function handlerAt<M = Handler>(at: URL, options?: HandlerAtOptions): Han
  */
 export function handlerAt<M = Handler>(image: string, options: ContainerOptions): HandlerOf<M>
 export function handlerAt<M = Handler>(at: URL | string, options: HandlerAtOptions = {}): HandlerOf<M> {
-  const place = placeAt(at, options)
+  const place = createPlacement(at, options)
   let loading: Promise<AnyHandler> | undefined
   const handler = async (run: Parameters<AnyHandler>[0]): Promise<unknown> => {
     loading ??= place.load()
     return (await loading)(run)
   }
-  return Object.assign(handler, { [PLACE]: place }) as unknown as HandlerOf<M>
+  return Object.assign(handler, { [PLACEMENT]: place }) as unknown as HandlerOf<M>
 }
 
 /** Returns the placement from `handlerAt()`, or undefined for a plain function. */
-export function placeOf(handler: unknown): Place | undefined {
-  return (handler as { readonly [PLACE]?: Place })[PLACE]
+export function getHandlerPlacement(handler: unknown): HandlerPlacement | undefined {
+  return (handler as { readonly [PLACEMENT]?: HandlerPlacement })[PLACEMENT]
 }
 
-function placeAt(at: URL | string, given: HandlerAtOptions): Place {
-  if (given?.run === 'container') return containerPlace(at, given)
-  if (given?.run === 'http') return httpPlace(at, given)
-  const { run, options, ...bounds } = checkedFilePlace(given)
+function createPlacement(at: URL | string, given: HandlerAtOptions): HandlerPlacement {
+  if (given?.run === 'container') return containerPlacement(at, given)
+  if (given?.run === 'http') return httpPlacement(at, given)
+  const { run, options, ...bounds } = parseFileOptions(given)
   if (!(at instanceof URL) || at.protocol !== 'file:')
     throw invalid('handler', at, 'a function, or a file URL like new URL("./file.ts", import.meta.url)')
   const load = (): Promise<AnyHandler> => loadHandler(at.href)
   return run === 'inline' ? { options, load } : { options, load, workers: { run, file: at.href, ...bounds } }
 }
 
-function containerPlace(at: URL | string, given: ContainerOptions): Place {
-  const { options, spec, graceMs } = checkedContainerPlace(at, given)
+function containerPlacement(at: URL | string, given: ContainerOptions): HandlerPlacement {
+  const { options, spec, graceMs } = parseContainerOptions(at, given)
   const load = async (): Promise<AnyHandler> => {
     // Load the container code only in applications that use it.
     const { checkRuntime, containerHandler } = await import('./container-handler.ts')
     await checkRuntime(spec)
     return containerHandler(spec, graceMs)
   }
-  return { options: { concurrency: HandlerWorkers.countByDefault, ...options }, load }
+  return { options: { concurrency: HandlerWorkers.defaultCount, ...options }, load }
 }
 
-function httpPlace(url: URL | string, given: HttpOptions): Place {
-  const { options, target } = checkedHttpPlace(given)
+function httpPlacement(url: URL | string, given: HttpOptions): HandlerPlacement {
+  const { options, target } = parseHttpOptions(given)
   if (!(url instanceof URL) || !/^https?:$/.test(url.protocol))
     throw invalid(
       'handler',

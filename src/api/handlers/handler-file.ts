@@ -12,21 +12,24 @@ export async function loadHandler(url: string): Promise<AnyHandler> {
   const full = fileURLToPath(url)
   const nearby = relative(process.cwd(), full)
   const path = nearby.startsWith('..') ? full : nearby
-  if (!existsSync(full)) throw wrong(`File ${path} does not exist.`)
-  if (/\.[cm]?ts$/.test(path) && !THIS_NODE.stripsTypes) throw wrong(noTypes(path, THIS_NODE.nodeVersion))
+  if (!existsSync(full)) throw invalidHandlerError(`File ${path} does not exist.`)
+  if (/\.[cm]?ts$/.test(path) && !CURRENT_RUNTIME.stripsTypes)
+    throw invalidHandlerError(typeScriptUnsupportedMessage(path, CURRENT_RUNTIME.nodeVersion))
   let main: unknown
   try {
     main = ((await import(url)) as { default?: unknown }).default
   } catch (error) {
-    throw wrong(moduleFailure(error, { path, full, ...THIS_NODE }))
+    throw invalidHandlerError(describeImportError(error, { path, full, ...CURRENT_RUNTIME }))
   }
   // Code that was compiled to CommonJS nests the default export one level deeper.
   const handle = typeof main === 'object' ? (main as { default?: unknown } | null)?.default : main
   if (typeof handle === 'function') return handle as AnyHandler
-  throw wrong(`${path} has no function as its default export. Write \`export default function (run) {}\`.`)
+  throw invalidHandlerError(
+    `${path} has no function as its default export. Write \`export default function (run) {}\`.`,
+  )
 }
 
-function wrong(why: string): CarillonError {
+function invalidHandlerError(why: string): CarillonError {
   return new CarillonError('INVALID', why, { field: 'handler' })
 }
 
@@ -37,7 +40,7 @@ export interface Runtime {
   readonly nodeVersion: string
 }
 
-export const THIS_NODE: Runtime = {
+export const CURRENT_RUNTIME: Runtime = {
   stripsTypes: Boolean((process.features as { typescript?: unknown }).typescript),
   nodeVersion: process.version,
 }
@@ -49,29 +52,29 @@ interface LoadedFile extends Runtime {
 }
 
 /** Describes a failed import in one line, with the source location and a suggested fix. */
-export function moduleFailure(error: unknown, { path, full, nodeVersion }: LoadedFile): string {
+export function describeImportError(error: unknown, { path, full, nodeVersion }: LoadedFile): string {
   if (!(error instanceof Error)) return `${path} threw an error while loading: ${String(error)}`
   const { code } = error as NodeJS.ErrnoException
   const [message = ''] = error.message.split('\n')
   if (code === 'ERR_UNKNOWN_FILE_EXTENSION' && /\.[cm]?tsx?\b/.test(message))
-    return noTypes(path, nodeVersion)
+    return typeScriptUnsupportedMessage(path, nodeVersion)
   if (code === 'ERR_UNSUPPORTED_TYPESCRIPT_SYNTAX')
-    return `${placeOf(error, full) ?? path}: ${message}. Node.js only strips types, so compile the file or avoid this syntax.`
+    return `${errorLocation(error, full) ?? path}: ${message}. Node.js only strips types, so compile the file or avoid this syntax.`
   if (code === 'ERR_MODULE_NOT_FOUND' || code === 'MODULE_NOT_FOUND' || code === 'ERR_UNSUPPORTED_DIR_IMPORT')
-    return notFound(error.message, path, full)
+    return describeMissingImport(error.message, path, full)
   if (error.name === 'SyntaxError') {
-    const place = placeOf(error, full) ?? checkedPlace(full) ?? path
-    return `${place}: ${error.name}: ${message}${moduleAdvice(message, path)}`
+    const location = errorLocation(error, full) ?? locateSyntaxError(full) ?? path
+    return `${location}: ${error.name}: ${message}${moduleAdvice(message, path)}`
   }
-  return `${placeOf(error, full) ?? path} threw an error while loading: ${error.name}: ${message}`
+  return `${errorLocation(error, full) ?? path} threw an error while loading: ${error.name}: ${message}`
 }
 
-export function noTypes(path: string, version: string): string {
+export function typeScriptUnsupportedMessage(path: string, version: string): string {
   return `${path} is TypeScript, and this Node.js version (${version}) cannot strip types. Use Node 22.18 or newer, set NODE_OPTIONS=--experimental-strip-types, or compile the file to JavaScript.`
 }
 
 /** Explains a missing import. Node.js requires the exact file name, whereas compilers and bundlers try extensions. */
-function notFound(message: string, path: string, full: string): string {
+function describeMissingImport(message: string, path: string, full: string): string {
   const missing = /(?:Cannot find (?:package|module)|Directory import) '([^']+)'/.exec(message)?.[1]
   if (missing === undefined) return `${path} imports a module that was not found: ${message.split('\n')[0]}`
   const from = /(?:imported from |Require stack:\n- )([^\n]+)/.exec(message)?.[1] ?? full
@@ -84,17 +87,17 @@ function notFound(message: string, path: string, full: string): string {
   }
   const folder = dirname(from)
   const target = resolve(folder, missing)
-  const meant = [
-    ...ENDINGS.map(ending => `${target}${ending}`),
-    ...ENDINGS.map(ending => `${target}${sep}index${ending}`),
+  const suggestion = [
+    ...EXTENSIONS.map(ending => `${target}${ending}`),
+    ...EXTENSIONS.map(ending => `${target}${sep}index${ending}`),
     target.replace(/\.([cm]?)jsx?$/, '.$1ts'),
   ].find(each => each !== target && existsSync(each))
   const written = specifierOf(folder, target)
-  const advice = meant === undefined ? 'Check the path' : `Write '${specifierOf(folder, meant)}'`
+  const advice = suggestion === undefined ? 'Check the path' : `Write '${specifierOf(folder, suggestion)}'`
   return `${importer} imports '${written}', which was not found. ${advice}.`
 }
 
-const ENDINGS = ['.ts', '.mts', '.cts', '.js', '.mjs', '.cjs', '.json']
+const EXTENSIONS = ['.ts', '.mts', '.cts', '.js', '.mjs', '.cjs', '.json']
 
 /** Formats a path as a relative import specifier, such as './util.ts'. */
 function specifierOf(folder: string, target: string): string {
@@ -112,14 +115,14 @@ function moduleAdvice(message: string, path: string): string {
 }
 
 /** Returns the error's location in the user's file, such as 'handlers.ts:3:12'. */
-function placeOf(error: Error, full: string): string | undefined {
-  return snippetPlace(error.stack ?? '') ?? framePlace(error.stack ?? '', full)
+function errorLocation(error: Error, full: string): string | undefined {
+  return locationFromSnippet(error.stack ?? '') ?? locationFromFrame(error.stack ?? '', full)
 }
 
 /** Parses a stack that starts with the location, the source line and a caret under the column. */
-function snippetPlace(stack: string): string | undefined {
-  const [place = '', ...rest] = stack.split('\n')
-  const match = /^(?:file:\/\/)?(\/.*|[A-Za-z]:.*):(\d+)$/.exec(place)
+function locationFromSnippet(stack: string): string | undefined {
+  const [location = '', ...rest] = stack.split('\n')
+  const match = /^(?:file:\/\/)?(\/.*|[A-Za-z]:.*):(\d+)$/.exec(location)
   if (match === null) return undefined
   const column = rest
     .slice(0, 3)
@@ -128,17 +131,17 @@ function snippetPlace(stack: string): string | undefined {
   return `${match[1]}:${match[2]}${column === undefined ? '' : `:${column + 1}`}`
 }
 
-function framePlace(stack: string, full: string): string | undefined {
+function locationFromFrame(stack: string, full: string): string | undefined {
   const url = pathToFileURL(full).href
   const frame = stack.split('\n').find(line => line.includes(url) || line.includes(full))
-  const place = frame === undefined ? null : /:(\d+):(\d+)\)?$/.exec(frame)
-  return place === null ? undefined : `${full}:${place[1]}:${place[2]}`
+  const location = frame === undefined ? null : /:(\d+):(\d+)\)?$/.exec(frame)
+  return location === null ? undefined : `${full}:${location[1]}:${location[2]}`
 }
 
 /** Locates a syntax error with `node --check`, because `import()` does not report the location. */
-function checkedPlace(full: string): string | undefined {
+function locateSyntaxError(full: string): string | undefined {
   const { stderr } = spawnSync(process.execPath, ['--check', full], { encoding: 'utf8', timeout: 10_000 })
-  return snippetPlace(stderr ?? '')
+  return locationFromSnippet(stderr ?? '')
 }
 
 function packageOf(specifier: string): string {

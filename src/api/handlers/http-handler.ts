@@ -16,7 +16,7 @@ import { CarillonError } from '../../errors.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import type { HandlerRun } from './run.ts'
-import { EndUnknown, isRetryable } from './run-errors.ts'
+import { isRetryable, OutcomeUnknownError } from './run-errors.ts'
 
 export interface HttpTarget {
   readonly url: URL
@@ -25,7 +25,7 @@ export interface HttpTarget {
   readonly timeoutMs: number
 }
 
-interface Answer {
+interface ServiceResponse {
   readonly status: number
   readonly headers: http.IncomingHttpHeaders
   readonly body: string
@@ -41,17 +41,17 @@ interface RequestState {
 }
 
 /** Error codes for a connection that the peer has closed. */
-const CUT: readonly string[] = ['ECONNRESET', 'EPIPE']
+const CONNECTION_CLOSED_CODES: readonly string[] = ['ECONNRESET', 'EPIPE']
 /** Bounds for Retry-After. A longer delay is probably a mistake, and a zero delay would cause a busy loop. */
-const WAIT_MS_MAX = 3_600_000
-const WAIT_MS_MIN = 100
+const RETRY_AFTER_MS_MAX = 3_600_000
+const RETRY_AFTER_MS_MIN = 100
 /** Maximum number of characters from an error response to include in the error message. */
 const REASON_LENGTH_MAX = 500
 /** How long an at-most-once run keeps trying to connect. It gets no second attempt, and the service may be starting. */
-const UNREACHED_MS_MAX = 10_000
-const UNREACHED_PAUSE_MS = 250
+const CONNECT_RETRY_MS_MAX = 10_000
+const CONNECT_RETRY_DELAY_MS = 250
 /** The 4xx statuses that allow a retry. 409 means that the service is still processing an earlier attempt. */
-const PASSING: readonly number[] = [408, 409, 425, 429]
+const RETRYABLE_STATUSES: readonly number[] = [408, 409, 425, 429]
 
 export class HttpHandler {
   readonly #target: HttpTarget
@@ -60,7 +60,7 @@ export class HttpHandler {
   readonly #freshAgent: http.Agent
   readonly #request: typeof http.request
   /** The time from the last Retry-After header, in epoch ms. No request is sent before this time. */
-  #openAt = 0
+  #pausedUntil = 0
 
   constructor(target: HttpTarget) {
     // A static import of node:http would also load fetch and WebSocket in every process that imports the package.
@@ -75,16 +75,16 @@ export class HttpHandler {
 
   readonly handle: AnyHandler = async run => {
     for (;;) {
-      await this.#untilOpen(run)
+      await this.#waitForRetryAfter(run)
       const answer = await this.#post(run)
       const { status } = answer
       if (status >= 200 && status < 300) return resultOf(answer)
       const waitMs =
         status === 429 || status === 503 ? retryAfterMs(answer.headers['retry-after']) : undefined
-      if (waitMs !== undefined) this.#openAt = Math.max(this.#openAt, Date.now() + waitMs)
+      if (waitMs !== undefined) this.#pausedUntil = Math.max(this.#pausedUntil, Date.now() + waitMs)
       // A proxy also returns 503 if the service crashed while processing the request.
       const mayBeDone = status === 503 && run.message.isOnce === true
-      if (waitMs === undefined || mayBeDone) throw this.#failure(answer)
+      if (waitMs === undefined || mayBeDone) throw this.#statusError(answer)
     }
   }
 
@@ -93,8 +93,8 @@ export class HttpHandler {
     this.#agent.destroy()
   }
 
-  async #untilOpen(run: HandlerRun): Promise<void> {
-    for (let leftMs = this.#openAt - Date.now(); leftMs > 0; leftMs = this.#openAt - Date.now()) {
+  async #waitForRetryAfter(run: HandlerRun): Promise<void> {
+    for (let leftMs = this.#pausedUntil - Date.now(); leftMs > 0; leftMs = this.#pausedUntil - Date.now()) {
       run.log(
         `${this.#target.url.origin} is busy. Waiting ${Math.ceil(leftMs / 1000)} s, as requested by its Retry-After header.`,
       )
@@ -102,10 +102,10 @@ export class HttpHandler {
     }
   }
 
-  async #post(run: HandlerRun): Promise<Answer> {
+  async #post(run: HandlerRun): Promise<ServiceResponse> {
     const body = Buffer.from(run.payload === undefined ? '' : JSON.stringify(run.payload))
     const { isOnce = false, isLast = false } = run.message
-    const connectUntil = Date.now() + (isOnce ? Math.min(UNREACHED_MS_MAX, this.#target.timeoutMs) : 0)
+    const connectUntil = Date.now() + (isOnce ? Math.min(CONNECT_RETRY_MS_MAX, this.#target.timeoutMs) : 0)
     let agent = isLast ? this.#freshAgent : this.#agent
     for (;;) {
       const { state, answer } = this.#send(run, body, agent)
@@ -116,19 +116,19 @@ export class HttpHandler {
         const { isReused, isConnected, isAnswered } = state()
         const { code = '' } = error as NodeJS.ErrnoException
         // The service probably closed the idle keep-alive connection, so retry on a new connection.
-        if (isReused && !isAnswered && CUT.includes(code)) {
+        if (isReused && !isAnswered && CONNECTION_CLOSED_CODES.includes(code)) {
           agent = this.#freshAgent
           continue
         }
-        if (!isConnected && Date.now() + UNREACHED_PAUSE_MS < connectUntil) {
-          await sleep(UNREACHED_PAUSE_MS, undefined, { signal: run.signal })
+        if (!isConnected && Date.now() + CONNECT_RETRY_DELAY_MS < connectUntil) {
+          await sleep(CONNECT_RETRY_DELAY_MS, undefined, { signal: run.signal })
           continue
         }
         const failed =
           error instanceof CarillonError
             ? error
             : new Error(`No response from ${this.#target.url.origin}: ${textOf(error)}`, { cause: error })
-        throw isOnce && isConnected && isRetryable(error) ? new EndUnknown(failed) : failed
+        throw isOnce && isConnected && isRetryable(error) ? new OutcomeUnknownError(failed) : failed
       }
     }
   }
@@ -137,7 +137,7 @@ export class HttpHandler {
     run: HandlerRun,
     body: Buffer,
     agent: http.Agent,
-  ): { state: () => RequestState; answer: Promise<Answer> } {
+  ): { state: () => RequestState; answer: Promise<ServiceResponse> } {
     const { url, timeoutMs } = this.#target
     const { signal } = run
     const request = this.#request(url, {
@@ -147,7 +147,7 @@ export class HttpHandler {
     })
     let isConnected = false
     let isAnswered = false
-    const answer = new Promise<Answer>((resolve, reject) => {
+    const answer = new Promise<ServiceResponse>((resolve, reject) => {
       const stop = (): void => void request.destroy(new CarillonError('ABORTED', 'The run was aborted.'))
       const timer = setTimeout(() => {
         const why = `${url.origin} did not respond within ${timeoutMs} ms. Check the service, or increase the handler's timeout option.`
@@ -172,7 +172,7 @@ export class HttpHandler {
         let bytes = 0
         response.on('data', (chunk: Buffer) => {
           bytes += chunk.length
-          if (bytes > RESULT_BYTES_MAX) request.destroy(tooLong())
+          if (bytes > RESULT_BYTES_MAX) request.destroy(responseTooLargeError())
           else chunks.push(chunk)
         })
         response.once('error', reject)
@@ -205,15 +205,15 @@ export class HttpHandler {
     }
   }
 
-  #failure({ status, body }: Answer): Error {
+  #statusError({ status, body }: ServiceResponse): Error {
     const reason = body.trim().slice(0, REASON_LENGTH_MAX)
     const text = `${this.#target.url.origin} responded with HTTP ${status}${reason === '' ? '' : `: ${reason}`}`
-    const isPassing = status >= 500 || PASSING.includes(status)
-    return Object.assign(new Error(text), isPassing ? {} : { retryable: false })
+    const isTransient = status >= 500 || RETRYABLE_STATUSES.includes(status)
+    return Object.assign(new Error(text), isTransient ? {} : { retryable: false })
   }
 }
 
-interface Signed {
+interface SignedFields {
   /** The signing time, in epoch seconds. */
   readonly at: number
   readonly key: string
@@ -222,7 +222,7 @@ interface Signed {
 }
 
 /** Signs a request. The signed string is unambiguous, because only the body can contain a newline. */
-function signatureOf(secret: string, { at, key, fence = '', body }: Signed): string {
+function signatureOf(secret: string, { at, key, fence = '', body }: SignedFields): string {
   const mac = createHmac('sha256', secret).update(`${at}\n${key}\n${fence}\n`).update(body)
   return `t=${at},v1=${mac.digest('hex')}`
 }
@@ -231,10 +231,10 @@ function signatureOf(secret: string, { at, key, fence = '', body }: Signed): str
 export function retryAfterMs(header: string | undefined): number | undefined {
   if (header === undefined) return undefined
   const ms = /^\d+$/.test(header) ? Number(header) * 1000 : Date.parse(header) - Date.now()
-  return Number.isNaN(ms) ? undefined : Math.min(WAIT_MS_MAX, Math.max(WAIT_MS_MIN, ms))
+  return Number.isNaN(ms) ? undefined : Math.min(RETRY_AFTER_MS_MAX, Math.max(RETRY_AFTER_MS_MIN, ms))
 }
 
-function resultOf({ headers, body }: Answer): unknown {
+function resultOf({ headers, body }: ServiceResponse): unknown {
   if (body === '') return undefined
   if (!/[/+]json\b/.test(headers['content-type'] ?? '')) return body
   try {
@@ -250,7 +250,7 @@ function resultOf({ headers, body }: Answer): unknown {
   }
 }
 
-function tooLong(): Error {
+function responseTooLargeError(): Error {
   const error = new CarillonError(
     'INVALID',
     `The response exceeds the result limit of ${RESULT_BYTES_MAX} bytes. Return a smaller body.`,

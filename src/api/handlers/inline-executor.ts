@@ -3,8 +3,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { invokeHandler } from '../../adapters/system/call-stack.ts'
 import { CarillonError } from '../../errors.ts'
-import { lostPart } from '../../model/task/json-value.ts'
-import { shownName } from '../../model/task/steps/keys.ts'
+import { findLossyPart } from '../../model/task/json-value.ts'
+import { stepDisplayName } from '../../model/task/steps/keys.ts'
 import {
   ABORT_TEXT,
   type AbortReason,
@@ -12,7 +12,7 @@ import {
   RESULT_BYTES_MAX,
 } from '../../model/wire/worker-protocol.ts'
 import type { Executor, ExecutorHost, HandlerRun } from './run.ts'
-import { EndUnknown, isRetryable, thrownError } from './run-errors.ts'
+import { isRetryable, OutcomeUnknownError, serializeThrown } from './run-errors.ts'
 
 export type AnyHandler = (run: HandlerRun) => unknown
 
@@ -27,11 +27,11 @@ export class InlineExecutor implements Executor {
 
   start(run: HandlerRun, host: ExecutorHost): void {
     host.started(run)
-    if (run.message.steps === undefined) this.#enter(run, host)
-    else run.steps.prepare(() => this.#enter(run, host))
+    if (run.message.steps === undefined) this.#invoke(run, host)
+    else run.steps.prepare(() => this.#invoke(run, host))
   }
 
-  #enter(run: HandlerRun, host: ExecutorHost): void {
+  #invoke(run: HandlerRun, host: ExecutorHost): void {
     const handle = this.#handle
     let result: unknown
     let promise: Promise<unknown> | undefined
@@ -39,12 +39,12 @@ export class InlineExecutor implements Executor {
       result = invokeHandler(handle, run)
       promise = promiseOf(result)
     } catch (error) {
-      return failed(run, host, error, false)
+      return failAttempt(run, host, error, false)
     }
-    if (promise === undefined) return completed(run, host, result, false)
+    if (promise === undefined) return completeAttempt(run, host, result, false)
     promise.then(
-      value => completed(run, host, value, true),
-      (error: unknown) => failed(run, host, error, true),
+      value => completeAttempt(run, host, value, true),
+      (error: unknown) => failAttempt(run, host, error, true),
     )
   }
 
@@ -58,21 +58,26 @@ export function abortRun(run: HandlerRun, reason: AbortReason): void {
 }
 
 /** Finishes an attempt with the handler's return value. */
-export function completed(run: HandlerRun, host: ExecutorHost, result: unknown, isAsync: boolean): void {
-  if (run.hasSteps && !run.steps.hasEnded) return withSteps(run, host, result)
+export function completeAttempt(
+  run: HandlerRun,
+  host: ExecutorHost,
+  result: unknown,
+  isAsync: boolean,
+): void {
+  if (run.hasSteps && !run.steps.hasEnded) return completeWorkflow(run, host, result)
   let body: string | undefined
   try {
-    body = result === undefined ? undefined : resultText(result)
+    body = result === undefined ? undefined : serializeResult(result)
   } catch (error) {
-    return host.ended(run, 'fatal', errorText(thrownError(error)), isAsync)
+    return host.ended(run, 'fatal', errorText(serializeThrown(error)), isAsync)
   }
-  if (body !== undefined && typeof result === 'object') tellLost(run, result, body)
+  if (body !== undefined && typeof result === 'object') warnOfLostData(run, result, body)
   host.ended(run, 'completed', body, isAsync)
 }
 
 /** Logs a warning if JSON serialization dropped part of the result. The run still completes, since its work is done. */
-function tellLost(run: HandlerRun, result: unknown, text: string): void {
-  const lost = lostPart(result, text)
+function warnOfLostData(run: HandlerRun, result: unknown, text: string): void {
+  const lost = findLossyPart(result, text)
   if (lost !== undefined)
     run.log(
       'carillon: Results are stored as JSON, which cannot represent result%s (%s).',
@@ -84,39 +89,39 @@ function tellLost(run: HandlerRun, result: unknown, text: string): void {
 /**
  * Finishes a workflow once its steps have settled. The run completes only if the handler replayed all recorded steps.
  */
-function withSteps(run: HandlerRun, host: ExecutorHost, result: unknown): void {
+function completeWorkflow(run: HandlerRun, host: ExecutorHost, result: unknown): void {
   const { steps } = run
   steps.whenIdle(() => {
-    if (steps.hasEnded || steps.undo() || steps.leaveIfPostponed()) return
-    const forgotten = steps.forgotten()
+    if (steps.hasEnded || steps.undo() || steps.suspendIfPostponed()) return
+    const forgotten = steps.missingSteps()
     if (forgotten.length === 0) {
       steps.complete()
-      return completed(run, host, result, true)
+      return completeAttempt(run, host, result, true)
     }
     // On the last attempt, fail instead of blocking the run, because applications written for earlier releases expect
     // it to finish.
     if (run.message.isLast !== true) return steps.holdAtEnd(forgotten)
-    const names = forgotten.map(entry => `"${shownName(entry)}"`).join(', ')
+    const names = forgotten.map(entry => `"${stepDisplayName(entry)}"`).join(', ')
     const why = `The handler returned without calling ${names}, which this run completed earlier. Restore the missing steps and retry the run, or retry with ignoreStepChanges.`
     const error = new CarillonError('STEPS_CHANGED', why)
     steps.fail(error)
-    host.ended(run, 'failed', errorText(thrownError(error)), true)
+    host.ended(run, 'failed', errorText(serializeThrown(error)), true)
   })
 }
 
 /** Finishes an attempt with the error that the handler threw. */
-export function failed(run: HandlerRun, host: ExecutorHost, error: unknown, isAsync: boolean): void {
+export function failAttempt(run: HandlerRun, host: ExecutorHost, error: unknown, isAsync: boolean): void {
   if (run.hasSteps && !run.steps.hasEnded) {
     const { steps } = run
     return steps.whenFailed(() => {
       const isLast = run.message.isLast === true || !isRetryable(error)
-      if (steps.hasEnded || steps.undo(isLast ? errorText(thrownError(error)) : undefined)) return
+      if (steps.hasEnded || steps.undo(isLast ? errorText(serializeThrown(error)) : undefined)) return
       steps.fail(error)
-      failed(run, host, error, isAsync)
+      failAttempt(run, host, error, isAsync)
     })
   }
-  if (EndUnknown.is(error)) return host.ended(run, 'lost', error.message, isAsync)
-  host.ended(run, isRetryable(error) ? 'failed' : 'fatal', errorText(thrownError(error)), isAsync)
+  if (OutcomeUnknownError.is(error)) return host.ended(run, 'lost', error.message, isAsync)
+  host.ended(run, isRetryable(error) ? 'failed' : 'fatal', errorText(serializeThrown(error)), isAsync)
 }
 
 /**
@@ -131,7 +136,7 @@ function promiseOf(result: unknown): Promise<unknown> | undefined {
 }
 
 /** Serializes a result as JSON. Throws INVALID if the result is too large or not serializable. */
-export function resultText(result: unknown): string | undefined {
+export function serializeResult(result: unknown): string | undefined {
   let text: string | undefined
   try {
     text = JSON.stringify(result)
@@ -169,14 +174,14 @@ let runs: AsyncLocalStorage<HandlerRun> | undefined
  * Wraps a handler so that its console output is also written to the run's log. AsyncLocalStorage attributes each line
  * to the correct run when runs are concurrent.
  */
-export function withConsole(handle: AnyHandler): AnyHandler {
-  runs ??= watchConsole()
+export function withConsoleCapture(handle: AnyHandler): AnyHandler {
+  runs ??= patchConsole()
   const storage = runs
   return run => storage.run(run, handle, run)
 }
 
 /** Patches the console methods. This happens only if a handler uses `capture`. */
-function watchConsole(): AsyncLocalStorage<HandlerRun> {
+function patchConsole(): AsyncLocalStorage<HandlerRun> {
   const storage = new AsyncLocalStorage<HandlerRun>()
   for (const method of METHODS) {
     const print = console[method]

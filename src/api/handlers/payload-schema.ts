@@ -59,26 +59,29 @@ export function isPayloadSchema(value: unknown): value is PayloadSchema {
 export function checkPayload(schema: PayloadSchema, payload: unknown, name: string, field: string): void {
   const checked = schema['~standard'].validate(payload)
   if (checked instanceof Promise) checked.catch(() => undefined)
-  else if (checked.issues !== undefined) throw refused(checked.issues, name, field)
+  else if (checked.issues !== undefined) throw validationError(checked.issues, name, field)
 }
 
 /** Returns the run with its parsed payload. An invalid payload throws or rejects with a non-retryable INVALID error. */
-export function runWithPayload(schema: PayloadSchema, run: HandlerRun): HandlerRun | Promise<HandlerRun> {
-  const taken = (checked: Checked<unknown>): HandlerRun => {
+export function withValidatedPayload(
+  schema: PayloadSchema,
+  run: HandlerRun,
+): HandlerRun | Promise<HandlerRun> {
+  const applyResult = (checked: Checked<unknown>): HandlerRun => {
     if (checked.issues !== undefined)
-      throw Object.assign(refused(checked.issues, run.name, 'payload'), { retryable: false })
+      throw Object.assign(validationError(checked.issues, run.name, 'payload'), { retryable: false })
     // Unit tests may call the handler with a plain object instead of a real run.
     if (!(run instanceof HandlerRun)) return { ...(run as object), payload: checked.value } as HandlerRun
     run.takePayload(checked.value)
     return run
   }
   const checked = schema['~standard'].validate(run.payload)
-  return checked instanceof Promise ? checked.then(taken) : taken(checked)
+  return checked instanceof Promise ? checked.then(applyResult) : applyResult(checked)
 }
 
 const ISSUES_MAX = 5
 
-function refused(issues: readonly Issue[], name: string, field: string): CarillonError {
+function validationError(issues: readonly Issue[], name: string, field: string): CarillonError {
   const texts = issues.slice(0, ISSUES_MAX).map(({ message, path = [] }) => {
     const keys = path.map(each => String(typeof each === 'object' ? each.key : each))
     return [...(keys.length === 0 ? [] : [keys.join('.')]), message].join(': ')

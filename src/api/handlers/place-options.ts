@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url'
 import { type ContainerSpec, RUNTIMES, type RuntimeName } from '../../adapters/containers/runtime.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
-import { optionsOf } from '../call-options.ts'
+import { checkedCallOptions } from '../call-options.ts'
 import { type HandlerOptions, handlerOptionsOf } from './define-handler.ts'
 import type { HttpTarget } from './http-handler.ts'
 
@@ -156,7 +156,7 @@ export type FileOptions = InlineOptions | ThreadOptions | ProcessOptions
 /** Options for `handlerAt()`. The `run` property selects where the handler executes. */
 export type HandlerAtOptions = FileOptions | HttpOptions | ContainerOptions
 
-interface CheckedFilePlace {
+interface ParsedFileOptions {
   readonly run: 'inline' | 'thread' | 'process'
   readonly options: HandlerOptions
   readonly graceMs: number
@@ -164,22 +164,22 @@ interface CheckedFilePlace {
 }
 
 /** Options that are valid for every value of `run`. */
-const PLACED = ['run', 'concurrency', 'limit', 'version', 'capture', 'broadcast'] as const
-const KNOWN = [...PLACED, 'grace', 'memoryMb'] as const
-const FILE_PLACES: ReadonlyArray<CheckedFilePlace['run']> = ['inline', 'thread', 'process']
-const GRACE = '5s'
+const COMMON_OPTIONS = ['run', 'concurrency', 'limit', 'version', 'capture', 'broadcast'] as const
+const FILE_OPTIONS = [...COMMON_OPTIONS, 'grace', 'memoryMb'] as const
+const FILE_RUN_MODES: ReadonlyArray<ParsedFileOptions['run']> = ['inline', 'thread', 'process']
+const DEFAULT_GRACE = '5s'
 const GRACE_MS_MAX = 3_600_000
 const MEMORY_MB_MIN = 16
 const MEMORY_MB_MAX = 1024 * 1024
 
 /** The combined options of inline, thread and process handlers. */
-type Loose = Omit<ThreadOptions, 'run'> & { readonly run?: CheckedFilePlace['run'] | undefined }
+type AnyFileOptions = Omit<ThreadOptions, 'run'> & { readonly run?: ParsedFileOptions['run'] | undefined }
 
 /** Validates the options of a file handler. Throws INVALID. */
-export function checkedFilePlace(given: FileOptions): CheckedFilePlace {
-  const { run = 'inline', grace, memoryMb, ...rest } = optionsOf<Loose>(given, KNOWN)
+export function parseFileOptions(given: FileOptions): ParsedFileOptions {
+  const { run = 'inline', grace, memoryMb, ...rest } = checkedCallOptions<AnyFileOptions>(given, FILE_OPTIONS)
   const options = handlerOptionsOf(rest)
-  if (!FILE_PLACES.includes(run))
+  if (!FILE_RUN_MODES.includes(run))
     throw invalid('run', run, "'inline', 'thread', 'process', 'http' or 'container'")
   for (const [field, value] of Object.entries({ grace, memoryMb })) {
     if (run === 'inline' && value !== undefined)
@@ -202,23 +202,23 @@ function checkMemory(memoryMb: number | undefined): void {
 
 /** Returns the `grace` option in milliseconds. Throws INVALID. */
 function checkedGrace(grace: string | number | undefined): number {
-  const graceMs = parseDuration(grace ?? GRACE, 'grace')
+  const graceMs = parseDuration(grace ?? DEFAULT_GRACE, 'grace')
   if (graceMs > GRACE_MS_MAX) throw invalid('grace', grace, 'a duration up to 1 hour')
   return graceMs
 }
 
-const HTTP_KNOWN = [...PLACED, 'secret', 'headers', 'timeout'] as const
-const TIMEOUT = '1m'
+const HTTP_OPTIONS = [...COMMON_OPTIONS, 'secret', 'headers', 'timeout'] as const
+const DEFAULT_TIMEOUT = '1m'
 const TIMEOUT_MS_MAX = 2_147_483_647
 
-interface CheckedHttpPlace {
+interface ParsedHttpOptions {
   readonly options: HandlerOptions
   readonly target: Omit<HttpTarget, 'url'>
 }
 
 /** Validates the options of an HTTP handler. Throws INVALID. */
-export function checkedHttpPlace(given: HttpOptions): CheckedHttpPlace {
-  const { run: _, secret, headers = {}, timeout, ...rest } = optionsOf(given, HTTP_KNOWN)
+export function parseHttpOptions(given: HttpOptions): ParsedHttpOptions {
+  const { run: _, secret, headers = {}, timeout, ...rest } = checkedCallOptions(given, HTTP_OPTIONS)
   const options = handlerOptionsOf(rest)
   if (secret !== undefined && (typeof secret !== 'string' || secret === ''))
     throw invalid('secret', undefined, 'a non-empty string that is shared with the service')
@@ -238,27 +238,27 @@ export function checkedHttpPlace(given: HttpOptions): CheckedHttpPlace {
       )
     }
   }
-  const timeoutMs = parseDuration(timeout ?? TIMEOUT, 'timeout')
+  const timeoutMs = parseDuration(timeout ?? DEFAULT_TIMEOUT, 'timeout')
   if (timeoutMs < 1 || timeoutMs > TIMEOUT_MS_MAX)
     throw invalid('timeout', timeout, 'a duration from 1 ms to 24 days')
   return { options, target: { secret, headers, timeoutMs } }
 }
 
-interface CheckedContainerPlace {
+interface ParsedContainerOptions {
   readonly options: HandlerOptions
   readonly spec: ContainerSpec
   readonly graceMs: number
 }
 
-const KNOWN_OF_CONTAINERS = [
-  ...PLACED,
+const CONTAINER_OPTIONS = [
+  ...COMMON_OPTIONS,
   ...(['command', 'runtime', 'memoryMb', 'cpus', 'network', 'env', 'flags', 'grace'] as const),
 ] as const
 const CPUS_MIN = 0.01
-const VARIABLE = /^[A-Za-z_][A-Za-z0-9_]*$/
+const ENV_NAME_PATTERN = /^[A-Za-z_][A-Za-z0-9_]*$/
 
 /** Validates the options of a container handler. Throws INVALID. */
-export function checkedContainerPlace(at: unknown, given: ContainerOptions): CheckedContainerPlace {
+export function parseContainerOptions(at: unknown, given: ContainerOptions): ParsedContainerOptions {
   const {
     run: _,
     command,
@@ -266,12 +266,12 @@ export function checkedContainerPlace(at: unknown, given: ContainerOptions): Che
     memoryMb,
     cpus,
     ...more
-  } = optionsOf(given, KNOWN_OF_CONTAINERS)
+  } = checkedCallOptions(given, CONTAINER_OPTIONS)
   const { network = false, env = {}, flags = [], grace, ...rest } = more
   const options = handlerOptionsOf(rest)
   if (!RUNTIMES.includes(runtime)) throw invalid('runtime', runtime, `one of ${RUNTIMES.join(', ')}`)
   const isRunc = runtime === 'runc'
-  if (command !== undefined && (!areTexts(command) || command.length === 0))
+  if (command !== undefined && (!isStringArray(command) || command.length === 0))
     throw invalid('command', command, 'an array of strings: the program, followed by its arguments')
   if (command === undefined && isRunc)
     throw invalid('command', command, 'an array of strings, because runc has no image with a default command')
@@ -285,14 +285,14 @@ export function checkedContainerPlace(at: unknown, given: ContainerOptions): Che
     throw invalid('env', env && typeof env, 'an object with string values')
   for (const [name, value] of Object.entries(env)) {
     // Omit the variable's value from the error, because it may be a secret.
-    if (typeof value !== 'string' || value.includes('\0') || !VARIABLE.test(name))
+    if (typeof value !== 'string' || value.includes('\0') || !ENV_NAME_PATTERN.test(name))
       throw invalid(
         `env.${name}`,
         undefined,
         'a string value (not shown), and a name of letters, digits and _',
       )
   }
-  if (!areTexts(flags) || (isRunc && flags.length > 0))
+  if (!isStringArray(flags) || (isRunc && flags.length > 0))
     throw invalid(
       'flags',
       flags,
@@ -314,6 +314,6 @@ function folderOf(at: unknown): string {
   throw invalid('handler', at, 'the file URL of a root file system, like new URL("./root/", import.meta.url)')
 }
 
-function areTexts(value: unknown): boolean {
+function isStringArray(value: unknown): boolean {
   return Array.isArray(value) && value.every(each => typeof each === 'string')
 }

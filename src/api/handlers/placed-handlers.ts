@@ -5,25 +5,25 @@
 
 import { CarillonError } from '../../errors.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
-import { type HandlerLimit, handlerLimitOf } from '../../model/task/limits.ts'
+import { type HandlerLimit, parseHandlerLimit } from '../../model/task/limits.ts'
 import type { Profile } from '../../model/task/policy.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { HandlerWorkers } from '../thread.ts'
 import type { Worker } from '../workers/worker.ts'
 import { BatchExecutor } from './batches.ts'
-import { definedIn, type HandlerOptions, sourceOf } from './define-handler.ts'
-import { placeOf, type WorkersPlace } from './handler-at.ts'
-import { type AnyHandler, InlineExecutor, withConsole } from './inline-executor.ts'
+import { getHandlerMetadata, type HandlerOptions, sourceOf } from './define-handler.ts'
+import { getHandlerPlacement, type WorkerPoolPlacement } from './handler-at.ts'
+import { type AnyHandler, InlineExecutor, withConsoleCapture } from './inline-executor.ts'
 import { checkPayload, type PayloadSchema } from './payload-schema.ts'
 
-interface PlacedParts {
+interface HandlerRegistryParts {
   readonly worker: Worker
   /** Undefined if dedicated threads and processes are not supported, as on a client. */
   readonly handlerWorkers: HandlerWorkers | undefined
   readonly clock: Pick<Clock, 'defer' | 'setTimer'>
 }
 
-interface PlacedOptions {
+interface HandlerRegistryOptions {
   /** The worker name that identifies this process in the mesh. */
   readonly worker: string
   readonly profile: Profile
@@ -34,44 +34,44 @@ interface PlacedOptions {
   readonly limits?: ReadonlyMap<string, HandlerLimit> | undefined
 }
 
-export class PlacedHandlers {
-  readonly #parts: PlacedParts
-  readonly #named = new Set<string>()
-  readonly #options: PlacedOptions
+export class HandlerRegistry {
+  readonly #parts: HandlerRegistryParts
+  readonly #names = new Set<string>()
+  readonly #options: HandlerRegistryOptions
   /** Names of the handlers whose dedicated workers are running or starting. */
-  readonly #elsewhere = new Set<string>()
+  readonly #dedicatedNames = new Set<string>()
 
-  readonly #closing = new Set<() => void>()
+  readonly #closeCallbacks = new Set<() => void>()
   /** Payload schemas by handler name. */
-  readonly #payloads = new Map<string, PayloadSchema>()
+  readonly #payloadSchemas = new Map<string, PayloadSchema>()
 
-  constructor(parts: PlacedParts, options: PlacedOptions) {
+  constructor(parts: HandlerRegistryParts, options: HandlerRegistryOptions) {
     this.#parts = parts
     this.#options = options
   }
 
   /** The names in the `limits` option that match no handler in this process. */
   get missing(): string[] {
-    return [...(this.#options.limits?.keys() ?? [])].filter(name => !this.#named.has(name))
+    return [...(this.#options.limits?.keys() ?? [])].filter(name => !this.#names.has(name))
   }
 
   /** Registers a handler. A plain function is available immediately. `options` override those from `handlerAt()`. */
   set(name: string, handler: AnyHandler, options: HandlerOptions = {}): Promise<void> | undefined {
-    const place = placeOf(handler)
-    this.#payloads.delete(name)
-    if (place === undefined) return this.#here(name, handler, options)
-    const all = { ...place.options, ...definedOf(options) }
+    const place = getHandlerPlacement(handler)
+    this.#payloadSchemas.delete(name)
+    if (place === undefined) return this.#registerInline(name, handler, options)
+    const all = { ...place.options, ...omitUndefined(options) }
     if (place.workers !== undefined) {
-      this.#limit(name, all)
-      return this.#away(name, place.workers, all)
+      this.#declareLimit(name, all)
+      return this.#startDedicatedWorkers(name, place.workers, all)
     }
-    if (place.close !== undefined) this.#closing.add(place.close)
-    return place.load().then(loaded => this.#here(name, loaded, all))
+    if (place.close !== undefined) this.#closeCallbacks.add(place.close)
+    return place.load().then(loaded => this.#registerInline(name, loaded, all))
   }
 
   /** True if any local handler has a payload schema. */
   get checksPayloads(): boolean {
-    return this.#payloads.size > 0
+    return this.#payloadSchemas.size > 0
   }
 
   /**
@@ -79,7 +79,7 @@ export class PlacedHandlers {
    * path, for the error message.
    */
   checkPayload({ name, payload }: Pick<DefinitionInput, 'name' | 'payload'>, at: string): void {
-    const schema = this.#payloads.get(name)
+    const schema = this.#payloadSchemas.get(name)
     if (schema === undefined) return
     const value = payload === undefined ? undefined : (JSON.parse(payload) as unknown)
     checkPayload(schema, value, name, at === '' ? 'payload' : `${at}.payload`)
@@ -87,43 +87,51 @@ export class PlacedHandlers {
 
   /** Releases the handlers' resources. Call this once no more runs will start. */
   close(): void {
-    for (const close of this.#closing) close()
+    for (const close of this.#closeCallbacks) close()
   }
 
   /** Declares the handler's limit through this thread's worker, even if the handler executes elsewhere. */
-  #limit(name: string, { limit }: HandlerOptions): void {
-    this.#named.add(name)
-    const stated = limit === undefined ? this.#options.limits?.get(name) : handlerLimitOf(limit)
+  #declareLimit(name: string, { limit }: HandlerOptions): void {
+    this.#names.add(name)
+    const stated = limit === undefined ? this.#options.limits?.get(name) : parseHandlerLimit(limit)
     this.#parts.worker.limit(name, stated)
   }
 
-  #here(name: string, handle: AnyHandler, given: HandlerOptions): Promise<void> | undefined {
-    const known = definedIn(handle)
-    const options = { ...known?.options, ...definedOf(given) }
-    this.#limit(name, options)
+  #registerInline(name: string, handle: AnyHandler, given: HandlerOptions): Promise<void> | undefined {
+    const metadata = getHandlerMetadata(handle)
+    const options = { ...metadata?.options, ...omitUndefined(given) }
+    this.#declareLimit(name, options)
     const { concurrency, version, payload, broadcast, capture = this.#options.capture } = options
     const { worker, clock } = this.#parts
-    if (payload !== undefined) this.#payloads.set(name, payload)
-    if (known?.batches === undefined) {
+    if (payload !== undefined) this.#payloadSchemas.set(name, payload)
+    if (metadata?.batches === undefined) {
       const executor = new InlineExecutor(
-        capture === 'console' ? withConsole(handle) : handle,
+        capture === 'console' ? withConsoleCapture(handle) : handle,
         sourceOf(handle),
       )
       worker.add(name, executor, concurrency, version, broadcast)
     } else {
       // Batch handlers do not capture console output, because a line cannot be attributed to one run.
       const changed = (): void => worker.setCapacity(executor, executor.capacity)
-      const executor = new BatchExecutor(known.batches, { clock, concurrency: concurrency ?? 1, changed })
+      const executor = new BatchExecutor(metadata.batches, {
+        clock,
+        concurrency: concurrency ?? 1,
+        onCapacityChanged: changed,
+      })
       worker.add(name, executor, executor.capacity, version, broadcast)
       changed()
     }
-    if (!this.#elsewhere.delete(name)) return undefined
+    if (!this.#dedicatedNames.delete(name)) return undefined
     // Ignore errors, because nobody awaits the registration of a plain function. Closing the node stops the workers
     // anyway.
     return this.#parts.handlerWorkers?.end(name).catch(() => undefined)
   }
 
-  async #away(name: string, place: WorkersPlace, options: HandlerOptions): Promise<void> {
+  async #startDedicatedWorkers(
+    name: string,
+    place: WorkerPoolPlacement,
+    options: HandlerOptions,
+  ): Promise<void> {
     const { worker, handlerWorkers } = this.#parts
     const { profile, what, labels, worker: of } = this.#options
     if (handlerWorkers === undefined)
@@ -132,9 +140,9 @@ export class PlacedHandlers {
         `Handler "${name}" has run: '${place.run}', which this ${what} does not support. Register the handler on a node, or use run: 'inline'.`,
         { field: 'run' },
       )
-    const { concurrency = HandlerWorkers.countByDefault, version = 1, broadcast } = options
+    const { concurrency = HandlerWorkers.defaultCount, version = 1, broadcast } = options
     const { capture = this.#options.capture } = options
-    this.#elsewhere.add(name)
+    this.#dedicatedNames.add(name)
     await handlerWorkers.start({
       ...place,
       ...{
@@ -152,6 +160,6 @@ export class PlacedHandlers {
   }
 }
 
-function definedOf(options: HandlerOptions): HandlerOptions {
+function omitUndefined(options: HandlerOptions): HandlerOptions {
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined))
 }

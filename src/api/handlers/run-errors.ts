@@ -20,16 +20,16 @@ export class NonRetryableError extends Error {
 }
 
 /** Thrown if an external service may have executed an at-most-once run but did not report the outcome. */
-export class EndUnknown extends Error {
-  readonly #isOurs = true
+export class OutcomeUnknownError extends Error {
+  readonly #brand = true
 
   constructor(cause: Error) {
     super(cause.message, { cause })
   }
 
   /** Uses a private brand check, because `instanceof` can itself throw for a value such as a revoked proxy. */
-  static is(error: unknown): error is EndUnknown {
-    return typeof error === 'object' && error !== null && #isOurs in error && error.#isOurs
+  static is(error: unknown): error is OutcomeUnknownError {
+    return typeof error === 'object' && error !== null && #brand in error && error.#brand
   }
 }
 
@@ -47,7 +47,7 @@ const CAUSES_MAX = 4
 const CODE_LENGTH_MAX = 100
 
 /** Converts any thrown value to its stored form. Never throws. */
-export function thrownError(error: unknown): WireError {
+export function serializeThrown(error: unknown): WireError {
   try {
     if (!(error instanceof Error)) return { name: 'Error', message: textOf(error) }
     const { code, stdout, stderr } = error as { code?: unknown; stdout?: unknown; stderr?: unknown }
@@ -94,9 +94,9 @@ const END_CODES = {
 } as const
 
 /** The error of `task.result()` for a run that did not complete. */
-export function endError(run: RunView): CarillonError {
+export function runOutcomeError(run: RunView): CarillonError {
   const code = END_CODES[run.state as keyof typeof END_CODES] ?? 'NO_RESULT'
-  const cause = run.error === undefined ? undefined : handlerError(run.error)
+  const cause = run.error === undefined ? undefined : rebuildHandlerError(run.error)
   const why = cause === undefined ? '' : `: ${cause.message}`
   return new CarillonError(
     code,
@@ -106,7 +106,7 @@ export function endError(run: RunView): CarillonError {
 }
 
 /** Rebuilds a handler's error from its stored form, including the name, message, stack and any command output. */
-export function handlerError(error: WireError): Error {
+export function rebuildHandlerError(error: WireError): Error {
   const rebuilt = new Error(error.message)
   rebuilt.name = error.name
   if (error.stack !== undefined) rebuilt.stack = error.stack

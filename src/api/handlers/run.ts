@@ -8,10 +8,10 @@ import { CarillonError } from '../../errors.ts'
 import { utf8Of } from '../../lib/bytes.ts'
 import type { FailedChild } from '../../model/task/definition.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
-import { backfilledOf, runIdOf } from '../../model/task/ids.ts'
+import { backfillSourceOf, runIdOf } from '../../model/task/ids.ts'
 import type { Duration, TaskOptions } from '../../model/task/options/options.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
-import { decodeKnown } from '../../model/wire/steps.ts'
+import { decodeRecordedSteps } from '../../model/wire/steps.ts'
 import {
   type AbortReason,
   FOLLOW_UPS_BYTES_MAX,
@@ -49,14 +49,14 @@ export interface RunHost {
   /** Returns whether this attempt is still the run's current attempt. */
   owned(run: HandlerRun): Promise<boolean>
   now(): number
-  readonly steps: StepsOfRuns
+  readonly steps: WorkflowServices
 }
 
 /** The additional services that the worker provides to workflow runs. */
-export interface StepsOfRuns {
-  say(run: HandlerRun, bytes: Uint8Array): void
+export interface WorkflowServices {
+  sendSteps(run: HandlerRun, bytes: Uint8Array): void
   child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array
-  leave(run: HandlerRun): void
+  suspend(run: HandlerRun): void
   failed(run: HandlerRun, error: string): void
   /** Whether the run must stop before its next step. `isRequested` is true if the task's owner has asked for that. */
   handsOver?(run: HandlerRun, isRequested: boolean): boolean
@@ -66,7 +66,7 @@ export interface StepsOfRuns {
   defer(callback: () => void): void
   setTimer(ms: number, callback: () => void): Timer
   /** True in a replay check, which only replays recorded steps (see api/steps/rehearsal.ts). */
-  readonly isRehearsal?: true
+  readonly isReplayCheck?: true
 }
 
 /** Executes the runs of one handler, in this thread or remotely. */
@@ -99,7 +99,7 @@ const NOT_READ = Symbol('not read')
 const NO_FOLLOW_UPS: readonly Uint8Array[] = []
 
 /** One registration of a handler. Replacing the handler creates a new registration. */
-export interface AddedHandler {
+export interface HandlerRegistration {
   readonly name: string
   readonly executor: Executor
   readonly version: number
@@ -111,7 +111,7 @@ export interface AddedHandler {
 
 /** Implements `Run`. Avoid adding fields, because up to 100,000 instances are created per second. */
 export class HandlerRun implements Run {
-  readonly handler: AddedHandler
+  readonly handler: HandlerRegistration
   readonly message: RunMessage
   /** Called when the worker releases the run, because the handler has finished or been suspended. */
   onEnd: (() => void) | undefined
@@ -126,7 +126,7 @@ export class HandlerRun implements Run {
   #steps: RunSteps | undefined
   #ended = false
 
-  constructor(handler: AddedHandler, message: RunMessage, host: RunHost) {
+  constructor(handler: HandlerRegistration, message: RunMessage, host: RunHost) {
     this.handler = handler
     this.message = message
     this.#host = host
@@ -169,8 +169,8 @@ export class HandlerRun implements Run {
     if (this.#steps === undefined) {
       const known = this.message.steps
       this.#steps = new RunSteps(
-        new HostOfSteps(this, this.#host),
-        known && decodeKnown(known, this.#host.now()),
+        new RunStepsHost(this, this.#host),
+        known && decodeRecordedSteps(known, this.#host.now()),
       )
     }
     return this.#steps
@@ -205,11 +205,11 @@ export class HandlerRun implements Run {
   }
 
   get taskId(): string {
-    return backfilledOf(this.message.taskId) ?? this.message.taskId
+    return backfillSourceOf(this.message.taskId) ?? this.message.taskId
   }
 
   get backfilled(): boolean {
-    return backfilledOf(this.message.taskId) !== undefined
+    return backfillSourceOf(this.message.taskId) !== undefined
   }
 
   get attempt(): number {
@@ -243,7 +243,7 @@ export class HandlerRun implements Run {
   }
 
   get signal(): AbortSignal {
-    return this.#steps?.isCleanUp === true ? cancelOf(this).signal : this.attemptSignal
+    return this.#steps?.isCleanUp === true ? cancelControllerOf(this).signal : this.attemptSignal
   }
 
   /**
@@ -272,7 +272,7 @@ export class HandlerRun implements Run {
 
   log(...values: unknown[]): void {
     // Drop lines during replay, because an earlier invocation already logged them.
-    if (this.#ended || this.#lines >= LINES_MAX || (this.hasSteps && this.steps.isRepeating)) return
+    if (this.#ended || this.#lines >= LINES_MAX || (this.hasSteps && this.steps.isReplaying)) return
     this.#lines++
     const line = format(...values).slice(0, LINE_MAX)
     this.#host.log(this.message.handle, JSON.stringify({ at: this.#host.now(), line }))
@@ -332,16 +332,16 @@ export class HandlerRun implements Run {
 const latestProgress = new WeakMap<HandlerRun, string>()
 
 /** The controllers behind `run.signal` for the few runs that clean up after a cancellation. */
-const cancels = new WeakMap<HandlerRun, AbortController>()
+const cancelControllers = new WeakMap<HandlerRun, AbortController>()
 
-function cancelOf(run: HandlerRun): AbortController {
-  const controller = cancels.get(run) ?? new AbortController()
-  cancels.set(run, controller)
+function cancelControllerOf(run: HandlerRun): AbortController {
+  const controller = cancelControllers.get(run) ?? new AbortController()
+  cancelControllers.set(run, controller)
   return controller
 }
 
 /** Adapts a run and its worker to the interface that the workflow code needs. */
-class HostOfSteps implements StepsHost {
+class RunStepsHost implements StepsHost {
   readonly #run: HandlerRun
   readonly #host: RunHost
 
@@ -368,8 +368,8 @@ class HostOfSteps implements StepsHost {
     return handler.edition
   }
 
-  get isRehearsal(): boolean {
-    return this.#host.steps.isRehearsal === true
+  get isReplayCheck(): boolean {
+    return this.#host.steps.isReplayCheck === true
   }
 
   get scheduledAt(): number {
@@ -391,14 +391,14 @@ class HostOfSteps implements StepsHost {
   }
 
   cancel(reason: Error): void {
-    cancelOf(this.#run).abort(reason)
+    cancelControllerOf(this.#run).abort(reason)
   }
 
   get handlerVersion(): number {
     return this.#run.handler.version
   }
 
-  get askedBy(): string {
+  get fingerprint(): string {
     const { handler, payloadText } = this.#run
     const { version, number, executor } = handler
     return hashText(JSON.stringify([version, number, executor.source, payloadText])).slice(0, 12)
@@ -420,16 +420,16 @@ class HostOfSteps implements StepsHost {
     return this.#host.steps.setTimer(ms, callback)
   }
 
-  say(bytes: Uint8Array): void {
-    this.#host.steps.say(this.#run, bytes)
+  sendSteps(bytes: Uint8Array): void {
+    this.#host.steps.sendSteps(this.#run, bytes)
   }
 
   child(task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array {
     return this.#host.steps.child(this.#run, task, id, child, again)
   }
 
-  leave(): void {
-    this.#host.steps.leave(this.#run)
+  suspend(): void {
+    this.#host.steps.suspend(this.#run)
   }
 
   failed(error: string): void {

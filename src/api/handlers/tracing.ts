@@ -10,11 +10,11 @@ import type { HandlerRun } from './run.ts'
 
 interface Tracing {
   /** Calls `act` inside a producer span for a `schedule()` call. */
-  scheduling<T>(what: string, act: () => Promise<T>): Promise<T>
+  traceSchedule<T>(what: string, act: () => Promise<T>): Promise<T>
   /** Returns the active trace context as a W3C traceparent. */
   current(): string | undefined
   /** Starts an attempt inside a consumer span. */
-  running(run: TracedRun, start: () => void): void
+  traceAttempt(run: TracedRun, start: () => void): void
 }
 
 interface TracedRun {
@@ -32,17 +32,19 @@ type EndSpan = (kind: OutcomeKind, body: string | undefined) => void
 
 type Api = typeof import('@opentelemetry/api')
 
-const SHARED = Symbol.for('opentelemetry.js.api.1')
+const OTEL_GLOBAL = Symbol.for('opentelemetry.js.api.1')
 let loaded: Tracing | undefined
 let loading: Promise<void> | undefined
 
 /** Returns undefined if no tracer provider is registered, or if the OpenTelemetry API is still loading. */
 export function tracing(): Tracing | undefined {
-  const shared = (globalThis as Record<symbol, unknown>)[SHARED] as { readonly trace?: unknown } | undefined
+  const shared = (globalThis as Record<symbol, unknown>)[OTEL_GLOBAL] as
+    | { readonly trace?: unknown }
+    | undefined
   if (shared?.trace === undefined) return undefined
   loading ??= import('@opentelemetry/api').then(
     api => {
-      loaded = tracingOf(api)
+      loaded = createTracing(api)
     },
     // Tracing stays off if the OpenTelemetry API cannot be resolved from this package.
     () => undefined,
@@ -56,7 +58,7 @@ export async function tracingLoaded(): Promise<void> {
   await loading
 }
 
-function tracingOf({
+function createTracing({
   trace,
   context,
   isSpanContextValid,
@@ -66,7 +68,7 @@ function tracingOf({
 }: Api): Tracing {
   const tracer = () => trace.getTracer('carillon')
   return {
-    async scheduling(what, act) {
+    async traceSchedule(what, act) {
       const span = tracer().startSpan(`schedule ${what}`, { kind: SpanKind.PRODUCER })
       try {
         return await context.with(trace.setSpan(context.active(), span), act)
@@ -83,7 +85,7 @@ function tracingOf({
       if (active === undefined || !isSpanContextValid(active)) return undefined
       return `00-${active.traceId}-${active.spanId}-${(active.traceFlags & 255).toString(16).padStart(2, '0')}`
     },
-    running({ name, taskId, attempt, idempotencyKey, trace: from, onEnd }, start) {
+    traceAttempt({ name, taskId, attempt, idempotencyKey, trace: from, onEnd }, start) {
       const [, traceId = '', spanId = '', flags = ''] = from?.split('-') ?? []
       const links =
         from === undefined
@@ -125,11 +127,11 @@ export class RunSpans {
   readonly #ends = new Map<number, EndSpan>()
 
   /** Whether the engine should send trace contexts. The worker reports this in every hello message. */
-  get areMade(): boolean {
+  get isEnabled(): boolean {
     return tracing() !== undefined
   }
 
-  came(handle: number, trace: string): void {
+  setTraceContext(handle: number, trace: string): void {
     this.#traces.set(handle, trace)
   }
 
@@ -139,7 +141,7 @@ export class RunSpans {
     this.#traces.delete(handle)
     const { name, taskId, attempt, idempotencyKey } = run
     const onEnd = (end: EndSpan): void => void this.#ends.set(handle, end)
-    spans.running({ name, taskId, attempt, idempotencyKey, trace, onEnd }, start)
+    spans.traceAttempt({ name, taskId, attempt, idempotencyKey, trace, onEnd }, start)
   }
 
   /** Called when an attempt ends or is returned to the engine. */

@@ -7,15 +7,21 @@ import { type CarillonError, isCarillonError } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
 import { inParallel } from '../../lib/in-parallel.ts'
 import { type DefinitionInput, writeDefinition } from '../../model/task/definition.ts'
-import { callerOf } from '../../model/task/derived-ids.ts'
-import { backfilledOf, idAt, isAt, NAME_PATTERN, placeOf } from '../../model/task/ids.ts'
+import { callerIdOfRun } from '../../model/task/derived-ids.ts'
+import {
+  backfillSourceOf,
+  findIdInSlot,
+  hashSlotOfSequence,
+  isInHashSlot,
+  NAME_PATTERN,
+} from '../../model/task/ids.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
 import { checkId, defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import type { EngineCalls } from '../calls.ts'
 import type { ScheduledBody } from '../contracts/common-calls.ts'
 
-export interface Imported {
+export interface ImportedTask {
   readonly line: ExportedTask
   readonly input: DefinitionInput
 }
@@ -30,30 +36,34 @@ export interface ImportParts {
 }
 
 /** Validates one line of an export. Throws INVALID, using `at` to identify the line. */
-export function importedTask(line: ExportedTask, defaults: TaskDefaults, at: string): Imported {
+export function importedTask(line: ExportedTask, defaults: TaskDefaults, at: string): ImportedTask {
   const { record, paused: _, occurrences: _fired, ...options } = line
   const { id, name, tenant, inOrder } = options
-  const place = inOrder === true && tenant !== undefined ? placeOf(name, tenant) : undefined
-  const isPlain = NAME_PATTERN.test(id ?? '') && (place === undefined || isAt(place, id ?? ''))
+  const place = inOrder === true && tenant !== undefined ? hashSlotOfSequence(name, tenant) : undefined
+  const isPlain = NAME_PATTERN.test(id ?? '') && (place === undefined || isInHashSlot(place, id ?? ''))
   if (isPlain) return { line, input: defineTask(options, defaults, at) }
   const input = defineTask({ ...options, id: undefined }, defaults, at)
   // The ID would fail validation. It is either a generated child task ID, or an `inOrder` ID that version 0.1.0 put in
   // the wrong range.
   const own = checkId(id)
-  const isOurs = record !== undefined || place === undefined
+  const keepsId = record !== undefined || place === undefined
   return {
     line,
-    input: { ...input, isGenerated: false, id: isOurs ? own : idAt(place, n => `${own.slice(0, 190)}-${n}`) },
+    input: {
+      ...input,
+      isGenerated: false,
+      id: keepsId ? own : findIdInSlot(place, n => `${own.slice(0, 190)}-${n}`),
+    },
   }
 }
 
 /** Imports the tasks and returns one result or error per task. */
 export async function importEach(
-  tasks: readonly Imported[],
+  tasks: readonly ImportedTask[],
   parts: ImportParts,
   signal: AbortSignal | undefined,
 ): Promise<ReadonlyArray<ScheduledBody | CarillonError>> {
-  const answers = new Map<Imported, ScheduledBody | CarillonError>()
+  const answers = new Map<ImportedTask, ScheduledBody | CarillonError>()
   await inParallel(tasks, async each => {
     const answer = await importOne(each, parts, signal).catch((error: unknown) => {
       if (!isCarillonError(error, 'INVALID') && !isCarillonError(error, 'CONFLICT')) throw error
@@ -65,14 +75,14 @@ export async function importEach(
 }
 
 async function importOne(
-  { line, input }: Imported,
+  { line, input }: ImportedTask,
   { engineCalls, task, schedule }: ImportParts,
   signal: AbortSignal | undefined,
 ): Promise<ScheduledBody | CarillonError> {
   const { id, name } = input
   const { record, paused, occurrences: fired } = line
   const out = new ByteWriter(1024 + (input.payload?.length ?? 0))
-  writeDefinition(out, input, callerOf(`import of ${id}`), 0)
+  writeDefinition(out, input, callerIdOfRun(`import of ${id}`), 0)
   const definition = Buffer.from(out.view()).toString('base64')
   const { status, copies } = await engineCalls.change('restore', id, signal, {
     definition,
@@ -82,7 +92,7 @@ async function importOne(
   })
   if (status !== 'known') return { id, name, status, copies }
   // Do not reschedule an existing backfill task, because it could run out of order or twice.
-  if (backfilledOf(id) !== undefined && (await task(id, signal))?.state !== 'dead')
+  if (backfillSourceOf(id) !== undefined && (await task(id, signal))?.state !== 'dead')
     return { id, name, status: 'exists', copies }
   // Pause the task first, so that the new schedule cannot trigger a run.
   const known = paused === true ? await task(id, signal) : null

@@ -6,19 +6,29 @@
 
 import { inParallel } from '../../lib/in-parallel.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
-import { delayedBy, staysPut, WINDOW_MS_MAX, windowWithin } from '../../model/task/schedule/auto-jitter.ts'
 import {
-  byName,
+  AUTO_JITTER_MS_MAX,
+  delayedBy,
+  jitterWindowWithinCalendars,
+  keepsAutoJitter,
+} from '../../model/task/schedule/auto-jitter.ts'
+import {
   type CalendarsByName,
   type CalendarView,
+  indexCalendars,
 } from '../../model/task/schedule/calendars/calendar.ts'
-import { Forecast, type Foreseen, MINUTE_MS, MINUTES } from '../../model/task/schedule/forecast.ts'
-import { foreseenRecurrence, stableJitter } from '../../model/task/schedule/recurrence.ts'
+import {
+  FORECAST_MINUTES,
+  Forecast,
+  type ForecastTask,
+  MINUTE_MS,
+} from '../../model/task/schedule/forecast.ts'
+import { forecastRecurrence, stableJitter } from '../../model/task/schedule/recurrence.ts'
 import { calendarsOf, type Schedule } from '../../model/task/schedule/schedule.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { isWhen } from '../../model/task/when.ts'
 
-interface QuietMinutesParts {
+interface AutoJitterPlannerParts {
   readonly now: () => number
   task(id: string, signal: AbortSignal | undefined): Promise<TaskView | null>
   tasks(): AsyncIterable<TaskView>
@@ -27,9 +37,9 @@ interface QuietMinutesParts {
 
 type Recurring = Exclude<Schedule, { kind: 'at' }>
 
-interface Seen {
+interface TaskSnapshot {
   readonly at: number
-  readonly tasks: Foreseen[]
+  readonly tasks: ForecastTask[]
   calendars: CalendarsByName
   /** Cached forecasts, keyed by the number of FORECAST_STEP_MS periods since `at`. */
   readonly forecasts: Map<number, Forecast>
@@ -37,74 +47,74 @@ interface Seen {
 
 /** If the mesh has more tasks, the forecast uses this many as a sample. */
 const TASKS_MAX = 20_000
-const FRESH_MS = 10_000
+const SNAPSHOT_TTL_MS = 10_000
 /** Consecutive forecasts overlap, so that every jitter window fits within one forecast. */
-const STEP_MS = MINUTES * MINUTE_MS - WINDOW_MS_MAX - 2 * MINUTE_MS
+const FORECAST_STEP_MS = FORECAST_MINUTES * MINUTE_MS - AUTO_JITTER_MS_MAX - 2 * MINUTE_MS
 
 export function hasAutoJitter({ schedule }: Pick<DefinitionInput, 'schedule'>): boolean {
   return schedule.kind !== 'at' && schedule.autoJitter !== undefined
 }
 
-export class QuietMinutes {
-  readonly #parts: QuietMinutesParts
-  #seen: Promise<Seen> | undefined
+export class AutoJitterPlanner {
+  readonly #parts: AutoJitterPlannerParts
+  #snapshot: Promise<TaskSnapshot> | undefined
 
-  constructor(parts: QuietMinutesParts) {
+  constructor(parts: AutoJitterPlannerParts) {
     this.#parts = parts
   }
 
   /** Returns the definitions with a delay assigned to each task that has automatic jitter. */
-  async place(
+  async assignJitter(
     inputs: readonly DefinitionInput[],
     signal: AbortSignal | undefined,
   ): Promise<DefinitionInput[]> {
     const placed = new Map<DefinitionInput, Recurring>()
-    const wanting = inputs.filter(hasAutoJitter)
-    await inParallel(wanting, async input => {
+    const jittered = inputs.filter(hasAutoJitter)
+    await inParallel(jittered, async input => {
       const known = input.isGenerated ? undefined : (await this.#parts.task(input.id, signal))?.schedule
       const schedule = input.schedule as Recurring
-      if (known !== undefined && known.kind !== 'at' && staysPut(known, schedule))
+      if (known !== undefined && known.kind !== 'at' && keepsAutoJitter(known, schedule))
         placed.set(input, { ...schedule, jitterMs: known.jitterMs, autoJitter: known.autoJitter })
     })
-    const seen = placed.size < wanting.length ? await this.#look() : undefined
+    const snapshot = placed.size < jittered.length ? await this.#getSnapshot() : undefined
     // Reload the calendars, because the application may have just set one.
-    if (seen !== undefined && wanting.some(input => !placed.has(input) && hasCalendars(input)))
-      seen.calendars = byName(await this.#parts.calendars())
+    if (snapshot !== undefined && jittered.some(input => !placed.has(input) && hasCalendars(input)))
+      snapshot.calendars = indexCalendars(await this.#parts.calendars())
     return inputs.map(input => {
       if (!hasAutoJitter(input)) return input
-      return { ...input, schedule: placed.get(input) ?? this.#choose(input, seen as Seen) }
+      return { ...input, schedule: placed.get(input) ?? this.#choose(input, snapshot as TaskSnapshot) }
     })
   }
 
   /** Returns a recent task snapshot. Concurrent calls share the load, so it takes no abort signal. */
-  async #look(): Promise<Seen> {
-    const before = this.#seen
-    const seen = await before?.catch(() => undefined)
-    if (seen !== undefined && Math.abs(this.#parts.now() - seen.at) < FRESH_MS) return seen
-    if (this.#seen === before) this.#seen = this.#read()
-    return this.#seen as Promise<Seen>
+  async #getSnapshot(): Promise<TaskSnapshot> {
+    const before = this.#snapshot
+    const snapshot = await before?.catch(() => undefined)
+    if (snapshot !== undefined && Math.abs(this.#parts.now() - snapshot.at) < SNAPSHOT_TTL_MS) return snapshot
+    if (this.#snapshot === before) this.#snapshot = this.#read()
+    return this.#snapshot as Promise<TaskSnapshot>
   }
 
-  async #read(): Promise<Seen> {
-    const tasks: Foreseen[] = []
+  async #read(): Promise<TaskSnapshot> {
+    const tasks: ForecastTask[] = []
     for await (const { id, name, schedule, state, nextAt, occurrences } of this.#parts.tasks())
       if (tasks.push({ id, name, schedule, state, nextAt, occurrences }) >= TASKS_MAX) break
-    const calendars = byName(tasks.some(hasCalendars) ? await this.#parts.calendars() : [])
+    const calendars = indexCalendars(tasks.some(hasCalendars) ? await this.#parts.calendars() : [])
     return { at: this.#parts.now(), tasks, calendars, forecasts: new Map() }
   }
 
-  #choose({ id, name, madeAt, schedule: given }: DefinitionInput, seen: Seen): Recurring {
+  #choose({ id, name, madeAt, schedule: given }: DefinitionInput, snapshot: TaskSnapshot): Recurring {
     const wanted = given as Recurring
-    const windowMs = windowWithin(wanted, seen.calendars, madeAt)
-    const recurrence = foreseenRecurrence({ ...wanted, jitterMs: undefined }, id, seen.calendars)
-    const first = recurrence.next(Math.max(madeAt, seen.at))
+    const windowMs = jitterWindowWithinCalendars(wanted, snapshot.calendars, madeAt)
+    const recurrence = forecastRecurrence({ ...wanted, jitterMs: undefined }, id, snapshot.calendars)
+    const first = recurrence.next(Math.max(madeAt, snapshot.at))
     const minutes = Math.floor(windowMs / MINUTE_MS)
     if (first === undefined || minutes < 2) return delayedBy(wanted, id, stableJitter(id, windowMs))
-    const forecast = forecastAt(seen, first)
+    const forecast = forecastAt(snapshot, first)
     const loads = new Float64Array(minutes)
     for (let at: number | undefined = first; at !== undefined; at = recurrence.next(at)) {
       const from = Math.floor((at - forecast.from) / MINUTE_MS)
-      if (from + minutes > MINUTES) break
+      if (from + minutes > FORECAST_MINUTES) break
       for (let i = 0; i < minutes; i++)
         loads[i] = (loads[i] as number) + (forecast.counts[from + i] as number)
     }
@@ -114,37 +124,37 @@ export class QuietMinutes {
     // Spread tasks across the seconds too, because many tasks may share a minute.
     const second = stableJitter(`${id} second`, Math.floor((MINUTE_MS - (first % MINUTE_MS)) / 1000))
     const schedule = delayedBy(wanted, id, minute * MINUTE_MS + second * 1000)
-    const nextAt = foreseenRecurrence(schedule, id, seen.calendars).next(madeAt) ?? null
+    const nextAt = forecastRecurrence(schedule, id, snapshot.calendars).next(madeAt) ?? null
     const task = { id, name, schedule, state: 'scheduled', nextAt, occurrences: 0 } as const
-    seen.tasks.push(task)
-    for (const each of seen.forecasts.values()) addFrom(each, task, seen.calendars)
+    snapshot.tasks.push(task)
+    for (const each of snapshot.forecasts.values()) addToForecast(each, task, snapshot.calendars)
     return schedule
   }
 }
 
-function hasCalendars({ schedule }: Pick<Foreseen, 'schedule'>): boolean {
+function hasCalendars({ schedule }: Pick<ForecastTask, 'schedule'>): boolean {
   return calendarsOf(schedule).length > 0
 }
 
-function forecastAt(seen: Seen, at: number): Forecast {
-  const { at: seenAt, tasks, forecasts } = seen
-  const day = Math.floor((at - seenAt) / STEP_MS)
+function forecastAt(snapshot: TaskSnapshot, at: number): Forecast {
+  const { at: seenAt, tasks, forecasts } = snapshot
+  const day = Math.floor((at - seenAt) / FORECAST_STEP_MS)
   let forecast = forecasts.get(day)
   if (forecast === undefined) {
-    forecast = new Forecast(seenAt + day * STEP_MS, () => seen.calendars)
-    for (const task of tasks) addFrom(forecast, task, seen.calendars)
+    forecast = new Forecast(seenAt + day * FORECAST_STEP_MS, () => snapshot.calendars)
+    for (const task of tasks) addToForecast(forecast, task, snapshot.calendars)
     forecasts.set(day, forecast)
   }
   return forecast
 }
 
 /** Adds a task to a forecast, ignoring occurrences before the forecast starts. */
-function addFrom(forecast: Forecast, task: Foreseen, calendars: CalendarsByName): void {
+function addToForecast(forecast: Forecast, task: ForecastTask, calendars: CalendarsByName): void {
   const { id, schedule, nextAt } = task
   if (nextAt === null || nextAt >= forecast.from) forecast.add(task)
   else if (schedule.kind !== 'at' && !isWhen(schedule))
     forecast.add({
       ...task,
-      nextAt: foreseenRecurrence(schedule, id, calendars).next(forecast.from - 1) ?? null,
+      nextAt: forecastRecurrence(schedule, id, calendars).next(forecast.from - 1) ?? null,
     })
 }

@@ -10,7 +10,7 @@ import { CarillonError } from '../../errors.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { awaitedOf, circleError, circleOf } from '../../model/task/when.ts'
+import { cycleError, dependencyIdsOf, findDependencyCycle } from '../../model/task/when.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 interface WhenParts {
@@ -20,17 +20,17 @@ interface WhenParts {
   task(id: string, signal: AbortSignal | undefined): Promise<TaskView | null>
 }
 
-type Defined = Pick<DefinitionInput, 'id' | 'schedule'>
+type TaskSchedule = Pick<DefinitionInput, 'id' | 'schedule'>
 
-const PAUSES = { firstMs: 2, mostMs: 200 }
+const POLL_BACKOFF = { firstMs: 2, maxMs: 200 }
 /** Long enough for a range that lost its owner to fail over. */
-const UNTOLD_MS = 20_000
+const SUBSCRIBE_TIMEOUT_MS = 20_000
 
-export function hasWhen({ schedule }: Defined): boolean {
-  return awaitedOf(schedule) !== undefined
+export function hasWhen({ schedule }: TaskSchedule): boolean {
+  return dependencyIdsOf(schedule) !== undefined
 }
 
-export class WhenCalls {
+export class DependencyScheduler {
   readonly #parts: WhenParts
 
   constructor(parts: WhenParts) {
@@ -42,55 +42,59 @@ export class WhenCalls {
    * cycle rejects with INVALID before anything is sent.
    */
   async send(
-    list: readonly Defined[],
+    list: readonly TaskSchedule[],
     send: (indices: readonly number[]) => Promise<void>,
     signal: AbortSignal | undefined,
   ): Promise<void> {
     const { true: first = [], false: rest = [] } = Object.groupBy(
       list.keys(),
-      i => `${hasWhen(list[i] as Defined)}`,
+      i => `${hasWhen(list[i] as TaskSchedule)}`,
     )
     const waiting = list.filter(hasWhen)
-    const awaited = waiting.flatMap(({ schedule }) => awaitedOf(schedule) ?? []).map(id => ({ id }))
+    const awaited = waiting.flatMap(({ schedule }) => dependencyIdsOf(schedule) ?? []).map(id => ({ id }))
     await this.#parts.order.change([...list, ...awaited], async () => {
-      await this.#check(list, signal)
+      await this.#checkForCycles(list, signal)
       await send(first)
-      await Promise.all(waiting.map(({ id }) => this.#untilTold(id, signal)))
+      await Promise.all(waiting.map(({ id }) => this.#waitUntilSubscribed(id, signal)))
       if (rest.length > 0) await send(rest)
     })
   }
 
-  async #check(list: readonly Defined[], signal: AbortSignal | undefined): Promise<void> {
+  async #checkForCycles(list: readonly TaskSchedule[], signal: AbortSignal | undefined): Promise<void> {
     const stored = new Map<string, Promise<readonly string[] | undefined>>()
     const storedOf = (id: string): Promise<readonly string[] | undefined> => {
       const all =
         stored.get(id) ??
-        this.#parts.task(id, signal).then(task => (task === null ? undefined : awaitedOf(task.schedule)))
+        this.#parts
+          .task(id, signal)
+          .then(task => (task === null ? undefined : dependencyIdsOf(task.schedule)))
       stored.set(id, all)
       return all
     }
-    const given = new Map(list.map(({ id, schedule }) => [id, awaitedOf(schedule)]))
+    const given = new Map(list.map(({ id, schedule }) => [id, dependencyIdsOf(schedule)]))
     const waiting = list.filter(hasWhen)
     const before = await Promise.all(waiting.map(({ id }) => storedOf(id)))
     // Unchanged dependencies were checked when they were stored.
     const changed = waiting.filter(({ id }, i) => given.get(id)?.join() !== before[i]?.join())
     for (const task of changed) {
-      const circle = await circleOf(task.id, async id => (given.has(id) ? given.get(id) : storedOf(id)))
-      if (circle !== undefined)
-        throw circleError(circle, list.length === 1 ? 'when' : `[${list.indexOf(task)}].when`)
+      const cycle = await findDependencyCycle(task.id, async id =>
+        given.has(id) ? given.get(id) : storedOf(id),
+      )
+      if (cycle !== undefined)
+        throw cycleError(cycle, list.length === 1 ? 'when' : `[${list.indexOf(task)}].when`)
     }
   }
 
-  async #untilTold(id: string, signal: AbortSignal | undefined): Promise<void> {
+  async #waitUntilSubscribed(id: string, signal: AbortSignal | undefined): Promise<void> {
     const { clock, task } = this.#parts
-    const until = clock.monotonic() + UNTOLD_MS
+    const until = clock.monotonic() + SUBSCRIBE_TIMEOUT_MS
     for (let pauses = 0; (await task(id, signal))?.isUntold === true; pauses++) {
       if (clock.monotonic() >= until)
         throw new CarillonError(
           'NOT_DURABLE',
           `Task "${id}" was created, but it may not notice when its dependencies complete, because the nodes responsible for them have not responded yet. Repeat the call.`,
         )
-      await sleep(clock, backoffMs(PAUSES, pauses), signal)
+      await sleep(clock, backoffMs(POLL_BACKOFF, pauses), signal)
     }
   }
 }

@@ -5,37 +5,37 @@
  * An aborted attempt is also suspended before its next step, because its results could not be stored.
  */
 
-import type { KeptSteps } from './replayed-steps.ts'
+import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
-import { NOTHING, type StepsAttempt, type StepsHost } from './step-options.ts'
-import { Turns } from './turns.ts'
+import { NEVER_SETTLES, type StepsAttempt, type StepsHost } from './step-options.ts'
+import { OutcomeSequencer } from './turns.ts'
 import { Waits } from './waits.ts'
 
-export class Attempt implements StepsAttempt {
+export class WorkflowAttempt implements StepsAttempt {
   readonly waits: Waits
-  readonly turns: Turns
+  readonly turns: OutcomeSequencer
   /** Called when the attempt finishes or is suspended. */
   onEnd: (() => void) | undefined
-  readonly #host: Pick<StepsHost, 'leave'>
+  readonly #host: Pick<StepsHost, 'suspend'>
   readonly #log: StepLog
   /** The number of steps in flight, plus results that are about to be delivered. */
   #active = 0
   /** Callbacks that wait until no step is in flight. */
-  readonly #idle: Array<() => void> = []
+  readonly #idleCallbacks: Array<() => void> = []
   #isAborted = false
   /** True if the handler is waiting for something that the abort has blocked. */
-  #isRefused = false
-  #isOver = false
+  #isBlocked = false
+  #hasEnded = false
 
-  constructor(host: StepsHost, log: StepLog, kept: KeptSteps) {
+  constructor(host: StepsHost, log: StepLog, kept: StepHistory) {
     this.#host = host
     this.#log = log
-    this.turns = new Turns({ host, attempt: this, log })
-    this.waits = new Waits({ host, attempt: this, log, kept })
+    this.turns = new OutcomeSequencer({ host, attempt: this, log })
+    this.waits = new Waits({ host, attempt: this, log, history: kept })
   }
 
   get hasEnded(): boolean {
-    return this.#isOver
+    return this.#hasEnded
   }
 
   /** True after an abort. The engine ignores further step updates from this attempt. */
@@ -47,61 +47,61 @@ export class Attempt implements StepsAttempt {
     return this.#active > 0
   }
 
-  began(): void {
+  beginWork(): void {
     this.#active++
   }
 
-  ended(): void {
+  endWork(): void {
     this.#active--
-    if (this.#isAborted) this.#leaveIfAborted()
+    if (this.#isAborted) this.#suspendIfAborted()
     if (this.#active > 0) return
-    if (this.#idle.length > 0) for (const done of this.#idle.splice(0)) done()
-    this.waits.leaveIfLong()
+    if (this.#idleCallbacks.length > 0) for (const done of this.#idleCallbacks.splice(0)) done()
+    this.waits.suspendIfIdle()
   }
 
-  keep(followUps?: readonly Uint8Array[]): Promise<void> {
-    const kept = this.#log.keep(followUps)
-    if (this.#isAborted) this.#leaveIfAborted()
-    return kept
+  commit(followUps?: readonly Uint8Array[]): Promise<void> {
+    const committed = this.#log.commit(followUps)
+    if (this.#isAborted) this.#suspendIfAborted()
+    return committed
   }
 
   whenIdle(done: () => void): void {
     if (this.#active === 0) done()
-    else this.#idle.push(done)
+    else this.#idleCallbacks.push(done)
   }
 
   /** `isFetching` is true if the attempt is waiting for result chunks, which will now never arrive. */
-  abort(isAsking: boolean): void {
+  abort(isFetching: boolean): void {
     this.#isAborted = true
     this.turns.abort()
-    if (isAsking) this.#isRefused = true
-    this.#leaveIfAborted()
+    if (isFetching) this.#isBlocked = true
+    this.#suspendIfAborted()
   }
 
-  refusal(): Promise<never> | undefined {
+  blockIfAborted(): Promise<never> | undefined {
     if (!this.#isAborted) return undefined
-    this.#isRefused = true
-    this.#leaveIfAborted()
-    return NOTHING
+    this.#isBlocked = true
+    this.#suspendIfAborted()
+    return NEVER_SETTLES
   }
 
   /**
    * Suspends an aborted attempt that is stuck on a commit or a blocked step. A handler that is still working will
    * either finish or reach its next step.
    */
-  #leaveIfAborted(): void {
-    const { savingCount } = this.#log
-    if (this.#isOver || savingCount < this.#active) return
-    if (savingCount > 0 || this.#isRefused) this.leave()
+  #suspendIfAborted(): void {
+    const { pendingCommitCount: savingCount } = this.#log
+    if (this.#hasEnded || savingCount < this.#active) return
+    if (savingCount > 0 || this.#isBlocked) this.suspend()
   }
 
-  leave(): void {
+  suspend(): void {
     this.end()
-    this.#host.leave()
+    this.#host.suspend()
   }
 
   end(): void {
-    this.#isOver = true
+    this.#hasEnded = true
     this.waits.stop()
     this.onEnd?.()
   }

@@ -6,13 +6,13 @@
  */
 
 import { hashText } from '../../model/task/derived-ids.ts'
-import { type StepKind, valueIn } from '../../model/task/steps/entries.ts'
-import { keyOf } from '../../model/task/steps/keys.ts'
-import { BRANCH, noted } from '../../model/task/steps/notes.ts'
+import { parseEntryBody, type StepKind } from '../../model/task/steps/entries.ts'
+import { stepKeyOf } from '../../model/task/steps/keys.ts'
+import { BRANCH_NOTE_PREFIX, noteEntry } from '../../model/task/steps/notes.ts'
 import type { StepLog } from './step-log.ts'
 
 /** The calls of one kind, name and label. */
-export interface Series {
+export interface CallSeries {
   readonly kind: StepKind
   readonly name: string
   readonly label: string
@@ -41,7 +41,7 @@ export class CallNumbers {
   branch = ''
   readonly #log: StepLog
   readonly #warn: (name: string) => void
-  readonly #series = new Map<string, Series>()
+  readonly #series = new Map<string, CallSeries>()
   /** The recorded branches, keyed by the hash of the call series. */
   #stored: Map<string, StoredBranches> | undefined
   #hasNoted = false
@@ -58,7 +58,7 @@ export class CallNumbers {
     return this.#hasNoted || this.#stored !== undefined
   }
 
-  seriesOf(kind: StepKind, name: string, label = ''): Series {
+  seriesOf(kind: StepKind, name: string, label = ''): CallSeries {
     const id = idOf(kind, name, label)
     let series = this.#series.get(id)
     if (series === undefined) {
@@ -69,13 +69,13 @@ export class CallNumbers {
   }
 
   /** Exactly one other branch has used the name. Either that branch has yet to arrive, or it is the current branch with a new index. */
-  isAmbiguous({ stored }: Series): boolean {
+  isAmbiguous({ stored }: CallSeries): boolean {
     if (stored === undefined || this.branch === '' || stored.isConfirmed) return false
     return stored.byBranch.size === 1 && !stored.byBranch.has(this.branch)
   }
 
   /** The number that the current call would get. */
-  peek(series: Series): number {
+  peek(series: CallSeries): number {
     const { kind, stored, next } = series
     if (stored === undefined || this.branch === '' || this.isAmbiguous(series)) return next
     if (!stored.byNumber.has(next) && this.#isStored(series, next)) return next
@@ -87,7 +87,7 @@ export class CallNumbers {
     return own.at(-1) ?? stored.unassigned
   }
 
-  take(series: Series): number {
+  take(series: CallSeries): number {
     const number = this.peek(series)
     if (series.kind !== 'all' && (this.branch !== '' || series.stored !== undefined))
       this.#assign(series, number)
@@ -101,7 +101,7 @@ export class CallNumbers {
     return number
   }
 
-  #assign(series: Series, number: number): void {
+  #assign(series: CallSeries, number: number): void {
     const { kind, name, label, stored } = series
     let { branch } = this
     if (stored !== undefined) {
@@ -112,10 +112,16 @@ export class CallNumbers {
     }
     if (branch === '' || stored?.byNumber.has(number) === true || this.#isStored(series, number)) return
     this.#hasNoted = true
-    this.#log.take(noted(this.#log.steps, `${BRANCH}${hashOf(idOf(kind, name, label))} ${number}`, branch))
+    this.#log.append(
+      noteEntry(this.#log.steps, `${BRANCH_NOTE_PREFIX}${hashOf(idOf(kind, name, label))} ${number}`, branch),
+    )
   }
 
-  #isUncertain({ next }: Series, { byNumber, byBranch, movedTo }: StoredBranches, number: number): boolean {
+  #isUncertain(
+    { next }: CallSeries,
+    { byNumber, byBranch, movedTo }: StoredBranches,
+    number: number,
+  ): boolean {
     if (movedTo !== undefined) return this.branch !== '' && this.branch !== movedTo
     if (byBranch.size < 2) return false
     // Branches that repeat a name may take their items from a shared queue.
@@ -123,18 +129,18 @@ export class CallNumbers {
     return (byNumber.get(number) ?? this.branch) !== this.branch
   }
 
-  #isStored({ kind, name, label }: Series, number: number): boolean {
-    return this.#log.steps.get(kind, keyOf(kind, name, number, 1, label)) !== undefined
+  #isStored({ kind, name, label }: CallSeries, number: number): boolean {
+    return this.#log.steps.get(kind, stepKeyOf(kind, name, number, 1, label)) !== undefined
   }
 
   #readNotes(): void {
     for (const { kind, key, body } of this.#log.steps.values()) {
-      if (kind !== 'begin' || !key.startsWith(BRANCH)) continue
-      const [hash = '', number] = key.slice(BRANCH.length).split(' ')
+      if (kind !== 'begin' || !key.startsWith(BRANCH_NOTE_PREFIX)) continue
+      const [hash = '', number] = key.slice(BRANCH_NOTE_PREFIX.length).split(' ')
       this.#stored ??= new Map()
       const stored = this.#stored.get(hash) ?? new StoredBranches()
       this.#stored.set(hash, stored)
-      stored.byNumber.set(Number(number), valueIn(body) as string)
+      stored.byNumber.set(Number(number), parseEntryBody(body) as string)
     }
     for (const stored of this.#stored?.values() ?? [])
       for (const [number, branch] of [...stored.byNumber].sort(([a], [b]) => b - a)) {
@@ -146,7 +152,7 @@ export class CallNumbers {
   }
 }
 
-function isTaken({ next, taken }: Series, number: number): boolean {
+function isTaken({ next, taken }: CallSeries, number: number): boolean {
   return number < next || taken?.has(number) === true
 }
 

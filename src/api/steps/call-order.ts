@@ -48,7 +48,7 @@ export class CallOrder {
   }
 
   /** Registers the start of a call. */
-  called(): void {
+  recordCall(): void {
     this.startsTurn = this.callCount++ > 0 && this.#microtasksLeft === 0
     if (this.startsTurn) this.isDirect = this.isDeterministic = false
     this.#countDown(MICROTASKS_AFTER_CALL)
@@ -58,17 +58,17 @@ export class CallOrder {
     const madeAfter = this.resultCount
     return result.then(
       value => {
-        this.#received({ call, madeAfter, hasFailed: false })
+        this.#recordResult({ call, madeAfter, hasFailed: false })
         return value
       },
       (error: unknown) => {
-        this.#received({ call, madeAfter, hasFailed: true })
+        this.#recordResult({ call, madeAfter, hasFailed: true })
         throw error
       },
     )
   }
 
-  #received(received: ReceivedCall): void {
+  #recordResult(received: ReceivedCall): void {
     this.resultCount++
     this.last = received
     this.isDirect = true

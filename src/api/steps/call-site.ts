@@ -6,7 +6,7 @@ import {
   captureStack,
   isHandlerStarting,
 } from '../../adapters/system/call-stack.ts'
-import { keyOf } from '../../model/task/steps/keys.ts'
+import { stepKeyOf } from '../../model/task/steps/keys.ts'
 import { CallNumbers } from './call-numbers.ts'
 import type { CallOrder } from './call-order.ts'
 import { isConstantSleep, sleepExpression, sourcesOn } from './handler-source.ts'
@@ -36,7 +36,7 @@ export class CallSite {
   /** Registers the start of a call. Must be called synchronously from the handler's code. */
   enter(): void {
     const order = this.#order
-    order.called()
+    order.recordCall()
     this.#stack = undefined
     const isFirst = order.callCount === 1
     if (isFirst && this.#isReplay) this.#firstStack = this.stack
@@ -46,7 +46,7 @@ export class CallSite {
 
   /** Continues a call that was delayed. */
   resume(stack: CallStack): void {
-    this.#order.called()
+    this.#order.recordCall()
     this.#stack = stack
     this.numbers.branch = branchOf(stack)
   }
@@ -73,7 +73,8 @@ export class CallSite {
   checkOverlap(name: string): void {
     if (!this.#order.startsTurn || this.numbers.branch !== '') return
     const { next } = this.numbers.seriesOf('step', name)
-    if (next > 1 && this.#log.steps.get('step', keyOf('step', name, next - 1)) === undefined) this.#warn(name)
+    if (next > 1 && this.#log.steps.get('step', stepKeyOf('step', name, next - 1)) === undefined)
+      this.#warn(name)
   }
 
   #warn(name: string): void {

@@ -9,31 +9,31 @@
 
 import { callersOf, captureStack } from '../../adapters/system/call-stack.ts'
 import { CarillonError } from '../../errors.ts'
-import { childrenHead, hashText, retryIdOf } from '../../model/task/derived-ids.ts'
+import { childIdPrefix, hashText, retryIdOf } from '../../model/task/derived-ids.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import {
-  type ChildrenWanted,
-  isSetAside,
+  type AwaitedChildren,
+  awaitedChildrenOf,
+  isAbandonedEntry,
   jsonBody,
   NO_BODY,
-  STEP_ENTRY,
+  parseEntryBody,
+  STEP_ENTRY_DEFAULTS,
   type StepEntry,
   sizeOfGroup,
-  valueIn,
-  wantedOf,
 } from '../../model/task/steps/entries.ts'
-import { firstKey, groupOfChild, keyOf, numbered } from '../../model/task/steps/keys.ts'
-import { againNote, noted, noteOf, substituteNote } from '../../model/task/steps/notes.ts'
+import { groupOfChild, originalKeyOf, parseStepKey, stepKeyOf } from '../../model/task/steps/keys.ts'
+import { noteEntry, noteOf, retriedChildNote, substituteNote } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import { FOLLOW_UPS_MAX } from '../../model/wire/worker-protocol.ts'
-import { optionsOf } from '../call-options.ts'
+import { checkedCallOptions } from '../call-options.ts'
 import { startsChildren } from './handler-source.ts'
-import { type ChildrenOptions, changeOf, checkStepName, type StepsHost } from './step-options.ts'
-import { errorIn } from './step-values.ts'
+import { type ChildrenOptions, checkStepName, parseDeployHints, type StepsHost } from './step-options.ts'
+import { decodeStepError } from './step-values.ts'
 
 /** Refers to a child task by its group key and its 1-based number in the group. */
-interface Child {
+interface ChildRef {
   readonly all: string
   readonly n: number
 }
@@ -53,17 +53,17 @@ interface GroupMembers {
 
 interface ChildrenPlan {
   readonly name: string
-  readonly until: ChildrenWanted['mode']
+  readonly until: AwaitedChildren['mode']
   readonly detached: boolean
   readonly added: boolean
 }
 
 /** The children that one `run.all()` call waits for. */
-export interface AskedChildren {
-  readonly children: readonly Child[]
+export interface RequestedChildren {
+  readonly children: readonly ChildRef[]
   /** The keys of the children's groups, excluding superseded groups. */
   readonly groups: readonly string[]
-  readonly until: ChildrenWanted['mode']
+  readonly until: AwaitedChildren['mode']
 }
 
 /** Validates the arguments of `run.all()` and applies the defaults. */
@@ -71,28 +71,28 @@ export function childrenPlan(
   tasks: readonly TaskOptions[],
   options: ChildrenOptions | undefined,
 ): ChildrenPlan {
-  const checked = optionsOf(options, ['name', 'until', 'detached', 'added'])
+  const checked = checkedCallOptions(options, ['name', 'until', 'detached', 'added'])
   const { name = 'all', until = 'all', detached = false } = checked
   if (checkStepName(name, 'name').includes('/')) throw invalid('name', name, 'a string without a slash')
   if (!['all', 'first-failure', 'settled'].includes(until))
     throw invalid('until', until, "one of 'all', 'first-failure', 'settled'")
   if (!Array.isArray(tasks) || tasks.length > FOLLOW_UPS_MAX)
     throw invalid('tasks', tasks, `an array of at most ${FOLLOW_UPS_MAX} tasks`)
-  return { name, until, detached, added: changeOf(checked).added }
+  return { name, until, detached, added: parseDeployHints(checked).added }
 }
 
-type GroupsHost = Pick<StepsHost, 'id' | 'child' | 'askedBy' | 'source'>
+type GroupsHost = Pick<StepsHost, 'id' | 'child' | 'fingerprint' | 'source'>
 
 export class ChildGroups {
   readonly #steps: Steps
   readonly #host: GroupsHost
   /** Recorded children, indexed by identity and by position in their call. Built on first use. */
-  #known: Map<string, Child> | undefined
+  #recorded: Map<string, ChildRef> | undefined
   /** Recorded children by position, regardless of which handler code started them. */
-  readonly #placed = new Map<string, Child>()
+  readonly #byPosition = new Map<string, ChildRef>()
   /** The original key and retry round of each permanently failed child, by identity. */
-  readonly #dead = new Map<string, { readonly key: string; readonly round: number }>()
-  readonly #given = new Set<string>()
+  readonly #failedChildren = new Map<string, { readonly key: string; readonly round: number }>()
+  readonly #claimed = new Set<string>()
   /** The hash of the function that started each group, by group key. */
   readonly #callers = new Map<string, string | undefined>()
   /** How many times each child identity has been requested. */
@@ -104,37 +104,37 @@ export class ChildGroups {
   }
 
   /** Matches the tasks to recorded children. `call` is the key of this `run.all()` call. */
-  find(call: string, tasks: readonly TaskOptions[], { name, until }: ChildrenPlan): FoundChildren {
-    this.#known ??= this.#index()
-    const known = this.#known
+  find(call: string, tasks: readonly TaskOptions[], { name, until }: ChildrenPlan): MatchedChildren {
+    this.#recorded ??= this.#index()
+    const known = this.#recorded
     const ids = tasks.map(task => this.#idOf(task, name))
-    const take = (child: Child | undefined): Child | undefined => {
-      if (child === undefined || this.#given.has(keyOfChild(child))) return undefined
-      this.#given.add(keyOfChild(child))
+    const take = (child: ChildRef | undefined): ChildRef | undefined => {
+      if (child === undefined || this.#claimed.has(keyOfChild(child))) return undefined
+      this.#claimed.add(keyOfChild(child))
       return child
     }
     const found = ids.map(id => take(known.get(id)))
     const caller = found.includes(undefined) ? this.#caller() : undefined
-    const ofSameCaller = (child: Child | undefined): Child | undefined =>
+    const ofSameCaller = (child: ChildRef | undefined): ChildRef | undefined =>
       child === undefined || caller === undefined || (this.#callers.get(child.all) ?? caller) === caller
         ? child
         : undefined
     const children = found.map(
       (child, i) =>
         child ??
-        take(ofSameCaller(known.get(placeOf(call, i, ids[i] as string)))) ??
-        take(this.#unnamed(call, i)),
+        take(ofSameCaller(known.get(positionOrKey(call, i, ids[i] as string)))) ??
+        take(this.#legacyChildAt(call, i)),
     )
     const keys = new Set(children.flatMap(child => (child === undefined ? [] : [child.all])))
-    const groups = [...keys].map(all => this.#steps.get('all', all) as StepEntry).filter(isCounted)
+    const groups = [...keys].map(all => this.#steps.get('all', all) as StepEntry).filter(isCurrent)
     if (groups.length === 0)
-      groups.push(...this.#begun(call).filter(entry => isCounted(entry) && this.#sizeOf(entry) === 0))
+      groups.push(...this.#startedGroups(call).filter(entry => isCurrent(entry) && this.#sizeOf(entry) === 0))
     const newCount = children.filter(child => child === undefined).length
-    const isKept = newCount === 0 && groups.length > 0
-    const asked = isKept
-      ? { children: children as Child[], groups: groups.map(({ key }) => key), until }
+    const isRecorded = newCount === 0 && groups.length > 0
+    const requested = isRecorded
+      ? { children: children as ChildRef[], groups: groups.map(({ key }) => key), until }
       : undefined
-    return { call, ids, children, groups, newCount, asked, caller }
+    return { call, ids, children, groups, newCount, requested, caller }
   }
 
   /**
@@ -150,22 +150,22 @@ export class ChildGroups {
   }
 
   /** Counts the unrequested recorded children whose positions are now taken by new tasks for the same handler. */
-  replaced({ call, ids, children }: FoundChildren): number {
-    if (this.#placed.size === 0) return 0
+  countReplaced({ call, ids, children }: MatchedChildren): number {
+    if (this.#byPosition.size === 0) return 0
     return ids.filter((id, i) => {
-      const former = children[i] === undefined ? this.#placed.get(handlerAt(call, i, id)) : undefined
+      const former = children[i] === undefined ? this.#byPosition.get(positionKey(call, i, id)) : undefined
       // An explicit key declares that this is a different task, so it is not a mismatch.
-      return former !== undefined && !id.includes(KEYED) && !this.#given.has(keyOfChild(former))
+      return former !== undefined && !id.includes(KEYED_SUFFIX) && !this.#claimed.has(keyOfChild(former))
     }).length
   }
 
   /** Creates a group for the unmatched children. Returns the group's entries and the encoded task definitions. */
   begin(
-    { call, ids, children, groups, caller }: FoundChildren,
+    { call, ids, children, groups, caller }: MatchedChildren,
     tasks: readonly TaskOptions[],
     { until: mode, detached }: ChildrenPlan,
-  ): GroupBegun {
-    const all = keyOf('all', ...numbered(call), this.#begun(call).length + 1)
+  ): NewGroup {
+    const all = stepKeyOf('all', ...parseStepKey(call), this.#startedGroups(call).length + 1)
     const at = children.flatMap((child, i) => (child === undefined ? [i] : []))
     const prefix = this.#prefixOf(all)
     const firstKeys: Record<number, string> = {}
@@ -173,7 +173,7 @@ export class ChildGroups {
     const notes: StepEntry[] = []
     const definitions = at.map((i, index) => {
       const [task, n] = [tasks[i] as TaskOptions, index + 1]
-      const { key: dead, round } = this.#dead.get(ids[i] as string) ?? {}
+      const { key: dead, round } = this.#failedChildren.get(ids[i] as string) ?? {}
       if (dead === undefined) return this.#host.child(task, `${prefix}${n}`, `${all}/${n}`)
       const group = groupOfChild(dead)
       const again =
@@ -181,13 +181,13 @@ export class ChildGroups {
         `${this.#prefixOf(group)}${dead.slice(group.length + 1)}`
       firstKeys[n] = dead
       firstIds[n] = again
-      notes.push(noted(this.#steps, againNote(dead), `${all}/${n}`))
+      notes.push(noteEntry(this.#steps, retriedChildNote(dead), `${all}/${n}`))
       return this.#host.child(task, retryIdOf(`${prefix}${n}`, again), `${all}/${n}`, {
         again,
         againRound: round,
       })
     })
-    const wanted: ChildrenWanted = {
+    const wanted: AwaitedChildren = {
       ...{ count: at.length, prefix, mode },
       ...(detached ? { detached } : {}),
       ...(notes.length > 0 ? { again: firstIds } : {}),
@@ -195,7 +195,7 @@ export class ChildGroups {
     const members: GroupMembers = {
       of: at.map(i => ids[i] as string),
       ...(at.length < tasks.length ? { at } : {}),
-      by: this.#host.askedBy,
+      by: this.#host.fingerprint,
       caller,
       ...(notes.length > 0 ? { again: firstKeys } : {}),
     }
@@ -203,11 +203,11 @@ export class ChildGroups {
     return {
       entries: [
         ...notes,
-        { ...STEP_ENTRY, kind: 'begin', key: all, state: 'done', body: jsonBody(members) },
-        { ...STEP_ENTRY, kind: 'all', key: all, state: 'open', at: NEVER, body: jsonBody(wanted) },
+        { ...STEP_ENTRY_DEFAULTS, kind: 'begin', key: all, state: 'done', body: jsonBody(members) },
+        { ...STEP_ENTRY_DEFAULTS, kind: 'all', key: all, state: 'open', at: NEVER, body: jsonBody(wanted) },
       ],
       definitions,
-      asked: {
+      requested: {
         children: children.map(child => child ?? { all, n: ++n }),
         groups: [...groups.map(({ key }) => key), all],
         until: mode,
@@ -216,23 +216,23 @@ export class ChildGroups {
   }
 
   #prefixOf(all: string): string {
-    return `${childrenHead(this.#host.id, this.#steps.generation)}${idPart(all)}.`
+    return `${childIdPrefix(this.#host.id, this.#steps.generation)}${idPart(all)}.`
   }
 
   /** Returns true if the `run.all()` call can settle. */
-  isOver({ children, groups, until }: AskedChildren): boolean {
+  canSettle({ children, groups, until }: RequestedChildren): boolean {
     const steps = this.#steps
-    const endOf = (child: Child): StepEntry | undefined => steps.get('child', keyOfChild(child))
+    const endOf = (child: ChildRef): StepEntry | undefined => steps.get('child', keyOfChild(child))
     const mayHaveFailed = until === 'first-failure' && groups.some(all => steps.childrenOf(all).failed > 0)
     if (mayHaveFailed && children.some(child => endOf(child)?.state === 'failed')) return true
     // This runs after every child finishes, so search from the end, where unfinished children are most likely.
-    const isOpen = (child: Child): boolean =>
+    const isOpen = (child: ChildRef): boolean =>
       endOf(child) === undefined && steps.get('all', child.all)?.state === 'open'
     return children.findLast(isOpen) === undefined
   }
 
   /** Returns the groups that can be closed. Other groups have children that a later call may still request. */
-  ended({ groups, until }: AskedChildren): readonly StepEntry[] {
+  ended({ groups, until }: RequestedChildren): readonly StepEntry[] {
     return this.#open(groups).filter(entry => {
       const { ended, failed } = this.#steps.childrenOf(entry.key)
       return ended >= this.#sizeOf(entry) || (until === 'first-failure' && failed > 0)
@@ -243,7 +243,7 @@ export class ChildGroups {
    * Returns the entries that will wake the suspended run. If the handler awaits only part of a group, every child that
    * finishes wakes the run to check again.
    */
-  awaited({ children, groups, until }: AskedChildren): readonly StepEntry[] {
+  wakeEntries({ children, groups, until }: RequestedChildren): readonly StepEntry[] {
     return this.#open(groups).map(entry => {
       const size = this.#sizeOf(entry)
       const isWhole = children.filter(({ all }) => all === entry.key).length === size
@@ -251,29 +251,29 @@ export class ChildGroups {
       // This group is complete, so only the other groups should wake the run.
       if (ended >= size) return pausedGroup(entry)
       const mode = until === 'first-failure' && failed > 0 ? 'all' : until
-      return awaiting(entry, isWhole ? size : ended + 1, mode)
+      return withWakeCount(entry, isWhole ? size : ended + 1, mode)
     })
   }
 
   /** Returns the children's results. Throws RUN_FAILED, or the error that prevented their creation. */
-  results({ children, groups, until }: AskedChildren): unknown[] {
+  results({ children, groups, until }: RequestedChildren): unknown[] {
     for (const all of groups) {
       const { state, body = NO_BODY } = this.#steps.get('all', all) ?? {}
       // Either the children were rejected, or they were retried successfully after the handler had received their
       // failure.
-      if (state === 'failed' && this.#steps.childrenOf(all).failed === 0) throw errorIn(body)
+      if (state === 'failed' && this.#steps.childrenOf(all).failed === 0) throw decodeStepError(body)
     }
     const ends = children.map(child => this.#steps.get('child', keyOfChild(child)))
     if (until === 'settled') {
       return ends.map(end =>
         end?.state === 'done'
-          ? { status: 'fulfilled', value: valueIn(end.body) }
-          : { status: 'rejected', reason: errorIn(end?.body ?? NO_BODY) },
+          ? { status: 'fulfilled', value: parseEntryBody(end.body) }
+          : { status: 'rejected', reason: decodeStepError(end?.body ?? NO_BODY) },
       )
     }
     const failed = ends.filter(end => end?.state === 'failed')
-    if (failed[0] === undefined) return ends.map(end => valueIn(end?.body ?? NO_BODY))
-    const cause = errorIn(failed[0].body)
+    if (failed[0] === undefined) return ends.map(end => parseEntryBody(end?.body ?? NO_BODY))
+    const cause = decodeStepError(failed[0].body)
     const text = `${failed.length} of ${children.length} child tasks failed. First error: ${cause.message}`
     throw new CarillonError('RUN_FAILED', text, { cause })
   }
@@ -286,10 +286,10 @@ export class ChildGroups {
   }
 
   /** Returns the groups that this call has already started. */
-  #begun(call: string): StepEntry[] {
+  #startedGroups(call: string): StepEntry[] {
     const entries: StepEntry[] = []
     for (let again = 1; ; again++) {
-      const entry = this.#steps.get('all', keyOf('all', ...numbered(call), again))
+      const entry = this.#steps.get('all', stepKeyOf('all', ...parseStepKey(call), again))
       if (entry === undefined) return entries
       entries.push(entry)
     }
@@ -298,9 +298,9 @@ export class ChildGroups {
   /** Returns a child's identity: a hash of its definition, plus a counter for duplicates. */
   #idOf(task: TaskOptions, group: string): string {
     const { name, tenant, payload, key } = task ?? {}
-    const handler = hashText(JSON.stringify([name, tenant])).slice(0, HANDLER_LENGTH)
+    const handler = hashText(JSON.stringify([name, tenant])).slice(0, HANDLER_HASH_LENGTH)
     const what = hashText(textOf([group === 'all' ? '' : group, key === undefined ? payload : { key }]))
-    const id = `${handler}${what.slice(0, 12)}${key === undefined ? '' : KEYED}`
+    const id = `${handler}${what.slice(0, 12)}${key === undefined ? '' : KEYED_SUFFIX}`
     const count = (this.#counts.get(id) ?? 0) + 1
     this.#counts.set(id, count)
     return count === 1 ? id : `${id}#${count}`
@@ -308,17 +308,19 @@ export class ChildGroups {
 
   #membersOf(all: string): GroupMembers | undefined {
     const body = this.#steps.get('begin', all)?.body ?? NO_BODY
-    return body.length === 0 ? undefined : (valueIn(body) as GroupMembers)
+    return body.length === 0 ? undefined : (parseEntryBody(body) as GroupMembers)
   }
 
   #sizeOf(entry: StepEntry): number {
     const members = this.#membersOf(entry.key)
     if (members !== undefined) return members.of.length
-    return entry.state === 'open' ? sizeOfGroup(wantedOf(entry)) : this.#steps.childrenOf(entry.key).ended
+    return entry.state === 'open'
+      ? sizeOfGroup(awaitedChildrenOf(entry))
+      : this.#steps.childrenOf(entry.key).ended
   }
 
-  #index(): Map<string, Child> {
-    const known = new Map<string, Child>()
+  #index(): Map<string, ChildRef> {
+    const known = new Map<string, ChildRef>()
     for (const entry of [...this.#steps.values()]) {
       const members = entry.kind === 'all' ? this.#membersOf(entry.key) : undefined
       if (members === undefined) continue
@@ -326,22 +328,23 @@ export class ChildGroups {
       this.#callers.set(entry.key, caller)
       for (const [i, id] of of.entries()) {
         const child = { all: entry.key, n: i + 1 }
-        if (!this.#isKept(child)) {
+        if (!this.#isReusable(child)) {
           // `tries` is the retry round of the failure plus one, or 0 if the child cannot be retried.
           const end = this.#steps.get('child', keyOfChild(child))
           if (end === undefined || end.tries === 0) continue
           const isSubstitute = noteOf(this.#steps, substituteNote(end.key)) !== undefined
-          this.#dead.set(id, {
+          this.#failedChildren.set(id, {
             key: isSubstitute ? end.key : (again?.[child.n] ?? end.key),
             round: end.tries - 1,
           })
           continue
         }
         known.set(id, child)
-        this.#placed.set(handlerAt(firstKey(entry.key), at?.[i] ?? i, id), child)
+        this.#byPosition.set(positionKey(originalKeyOf(entry.key), at?.[i] ?? i, id), child)
         // If the parent's code and payload are unchanged, also match by position. The child's payload may contain a
         // timestamp.
-        if (by === this.#host.askedBy) known.set(placeOf(firstKey(entry.key), at?.[i] ?? i, id), child)
+        if (by === this.#host.fingerprint)
+          known.set(positionOrKey(originalKeyOf(entry.key), at?.[i] ?? i, id), child)
       }
     }
     return known
@@ -351,76 +354,76 @@ export class ChildGroups {
    * A failed child is reused only until its group is superseded. If the failure made the run fail, the child runs
    * again.
    */
-  #isKept({ all, n }: Child): boolean {
+  #isReusable({ all, n }: ChildRef): boolean {
     const end = this.#steps.get('child', keyOfChild({ all, n }))
     if (end?.state === 'done') return true
     const group = this.#steps.get('all', all)
-    if (group === undefined || isSetAside(group)) return false
+    if (group === undefined || isAbandonedEntry(group)) return false
     return end !== undefined || group.state !== 'done' || this.#steps.childrenOf(all).failed > 0
   }
 
   /** Returns the child at this position in a group that an older Carillon version created. */
-  #unnamed(all: string, at: number): Child | undefined {
+  #legacyChildAt(all: string, at: number): ChildRef | undefined {
     const group = this.#steps.get('all', all)
     if (group === undefined || this.#steps.get('begin', all) !== undefined) return undefined
     const hasFailed = group.state === 'done' && this.#steps.childrenOf(all).failed > 0
     const child = { all, n: at + 1 }
-    return (hasFailed || at < this.#sizeOf(group)) && this.#isKept(child) ? child : undefined
+    return (hasFailed || at < this.#sizeOf(group)) && this.#isReusable(child) ? child : undefined
   }
 }
 
-interface FoundChildren {
+interface MatchedChildren {
   readonly call: string
   readonly ids: readonly string[]
   /** The recorded child for each task, or undefined if the task must be started. */
-  readonly children: ReadonlyArray<Child | undefined>
+  readonly children: ReadonlyArray<ChildRef | undefined>
   /** The groups that contain the matched children. */
   readonly groups: readonly StepEntry[]
   readonly newCount: number
   readonly caller: string | undefined
   /** Undefined if a new group must be started. */
-  readonly asked: AskedChildren | undefined
+  readonly requested: RequestedChildren | undefined
 }
 
-interface GroupBegun {
+interface NewGroup {
   readonly entries: readonly StepEntry[]
   readonly definitions: readonly Uint8Array[]
-  readonly asked: AskedChildren
+  readonly requested: RequestedChildren
 }
 
 /**
  * Returns a group entry that never wakes the run. The children keep running while the handler waits for something else.
  */
 export function pausedGroup(entry: StepEntry): StepEntry {
-  return awaiting(entry, sizeOfGroup(wantedOf(entry)) + 1, 'all')
+  return withWakeCount(entry, sizeOfGroup(awaitedChildrenOf(entry)) + 1, 'all')
 }
 
 const NEVER = Number.POSITIVE_INFINITY
-const HANDLER_LENGTH = 6
+const HANDLER_HASH_LENGTH = 6
 /** The suffix on the identity of a child that has an explicit `key`. */
-const KEYED = 'k'
+const KEYED_SUFFIX = 'k'
 
 /** Returns the group entry, updated to wake the run once `count` children have finished. */
-function awaiting(entry: StepEntry, count: number, mode: ChildrenWanted['mode']): StepEntry {
-  const wanted = wantedOf(entry)
+function withWakeCount(entry: StepEntry, count: number, mode: AwaitedChildren['mode']): StepEntry {
+  const wanted = awaitedChildrenOf(entry)
   if (wanted.count === count && wanted.mode === mode) return entry
-  const body = jsonBody({ ...wanted, count, mode, size: sizeOfGroup(wanted) } satisfies ChildrenWanted)
+  const body = jsonBody({ ...wanted, count, mode, size: sizeOfGroup(wanted) } satisfies AwaitedChildren)
   return { ...entry, tries: entry.tries + 1, body }
 }
 
-const isCounted = (entry: StepEntry): boolean => !isSetAside(entry)
+const isCurrent = (entry: StepEntry): boolean => !isAbandonedEntry(entry)
 
-function keyOfChild({ all, n }: Child): string {
+function keyOfChild({ all, n }: ChildRef): string {
   return `${all}/${n}`
 }
 
 /** Returns the index key for matching a child by position. A child with an explicit key is matched only by that key. */
-function placeOf(call: string, at: number, id: string): string {
-  return id.includes(KEYED) ? id : handlerAt(call, at, id)
+function positionOrKey(call: string, at: number, id: string): string {
+  return id.includes(KEYED_SUFFIX) ? id : positionKey(call, at, id)
 }
 
-function handlerAt(call: string, at: number, id: string): string {
-  return `${call}/${at} ${id.slice(0, HANDLER_LENGTH)}`
+function positionKey(call: string, at: number, id: string): string {
+  return `${call}/${at} ${id.slice(0, HANDLER_HASH_LENGTH)}`
 }
 
 /** Returns the segment that identifies the group in its children's task IDs. */

@@ -3,17 +3,17 @@
  */
 
 import { NO_BODY, type StepEntry } from '../../model/task/steps/entries.ts'
-import { type AskedChildren, ChildGroups } from './child-groups.ts'
-import type { KeptSteps } from './replayed-steps.ts'
+import { ChildGroups, type RequestedChildren } from './child-groups.ts'
+import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepsHost } from './step-options.ts'
-import { errorBody, stepError } from './step-values.ts'
+import { encodeStepError, stepError } from './step-values.ts'
 import type { Waits } from './waits.ts'
 
 interface ChildWaitsParts {
-  readonly host: Pick<StepsHost, 'id' | 'child' | 'askedBy' | 'source'>
+  readonly host: Pick<StepsHost, 'id' | 'child' | 'fingerprint' | 'source'>
   readonly log: StepLog
-  readonly kept: KeptSteps
+  readonly history: StepHistory
   readonly waits: Waits
 }
 
@@ -27,55 +27,55 @@ export class ChildWaits {
   }
 
   /** Starts new children. They are created in the same write as their group's entries. */
-  begin(...what: Parameters<ChildGroups['begin']>): AskedChildren {
-    const { log, kept } = this.#parts
-    const { entries, definitions, asked } = this.groups.begin(...what)
-    kept.wentOn()
-    log.asked('all', asked.groups.at(-1) as string)
-    for (const entry of entries) log.take(entry)
-    log.say(definitions)
-    return asked
+  begin(...what: Parameters<ChildGroups['begin']>): RequestedChildren {
+    const { log, history } = this.#parts
+    const { entries, definitions, requested } = this.groups.begin(...what)
+    history.markResumed()
+    log.trackCall('all', requested.groups.at(-1) as string)
+    for (const entry of entries) log.append(entry)
+    log.flush(definitions)
+    return requested
   }
 
   /** Resolves with the children's results. */
-  wait(asked: AskedChildren): Promise<unknown[]> {
+  wait(requested: RequestedChildren): Promise<unknown[]> {
     const { groups } = this
-    const [first] = groups.awaited(asked)
+    const [first] = groups.wakeEntries(requested)
     return new Promise((resolve, reject) => {
-      const look = (): boolean => {
-        if (!groups.isOver(asked)) return false
+      const trySettle = (): boolean => {
+        if (!groups.canSettle(requested)) return false
         try {
-          resolve(this.#end(asked))
+          resolve(this.#end(requested))
         } catch (error) {
           reject(error)
         }
         return true
       }
-      this.#parts.waits.add(first as StepEntry, look, () => groups.awaited(asked))
+      this.#parts.waits.add(first as StepEntry, trySettle, () => groups.wakeEntries(requested))
     })
   }
 
   /** Records the outcome of the finished groups, and returns the children's results. */
-  #end(asked: AskedChildren): unknown[] {
+  #end(requested: RequestedChildren): unknown[] {
     const { log } = this.#parts
-    const ended = this.groups.ended(asked)
+    const ended = this.groups.ended(requested)
     try {
-      const results = this.groups.results(asked)
-      const failure = asked.until === 'settled' ? reasonIn(results) : undefined
+      const results = this.groups.results(requested)
+      const failure = requested.until === 'settled' ? firstRejection(results) : undefined
       for (const entry of ended)
         if (failure === undefined) log.settle(entry, 'done')
-        else log.failed(entry, 'done', NO_BODY, failure)
+        else log.settleWithError(entry, 'done', NO_BODY, failure)
       return results
     } catch (error) {
-      const body = errorBody(stepError(error))
-      for (const entry of ended) log.failed(entry, 'failed', body, error as Error)
+      const body = encodeStepError(stepError(error))
+      for (const entry of ended) log.settleWithError(entry, 'failed', body, error as Error)
       throw error
     }
   }
 }
 
 /** Returns the first error in the results of `until: 'settled'`. */
-function reasonIn(results: readonly unknown[]): Error | undefined {
+function firstRejection(results: readonly unknown[]): Error | undefined {
   const failed = (results as ReadonlyArray<PromiseSettledResult<unknown>>).find(
     result => result.status === 'rejected',
   )

@@ -4,20 +4,20 @@
  * because a `catch` block meant for a timeout must not ship a cancelled order. Compensations run afterwards.
  */
 
-import { NO_BODY, STEP_ENTRY, type StepEntry } from '../../model/task/steps/entries.ts'
-import { NOTE, noted, noteOf } from '../../model/task/steps/notes.ts'
-import type { Attempt } from './attempt.ts'
-import type { KeptSteps } from './replayed-steps.ts'
+import { NO_BODY, STEP_ENTRY_DEFAULTS, type StepEntry } from '../../model/task/steps/entries.ts'
+import { NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import type { WorkflowAttempt } from './attempt.ts'
+import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
-import { NOTHING, type StepsHost } from './step-options.ts'
-import { errorIn } from './step-values.ts'
+import { NEVER_SETTLES, type StepsHost } from './step-options.ts'
+import { decodeStepError } from './step-values.ts'
 import type { Waits } from './waits.ts'
 
 interface CleanUpParts {
   readonly host: Pick<StepsHost, 'setTimer' | 'cancel'>
-  readonly attempt: Attempt
+  readonly attempt: WorkflowAttempt
   readonly log: StepLog
-  readonly kept: KeptSteps
+  readonly history: StepHistory
   readonly waits: Waits
   /** Starts compensation when the handler's grace period expires. */
   undo(): void
@@ -28,7 +28,7 @@ const GRACE_MS = 30_000
 /** Stops a loop that catches every error after this many cancellation errors. */
 const THROWS_MAX = 1000
 
-export class CleanUp {
+export class CancellationCleanup {
   readonly #parts: CleanUpParts
   readonly #reason: Error
   #throws = 0
@@ -36,16 +36,16 @@ export class CleanUp {
    * The names of calls rejected since the last `always` step. Earlier names are in `#cleanedUp`, and a loop that
    * repeats one of those is stopped.
    */
-  readonly #refused: string[] = []
+  readonly #rejectedNames: string[] = []
   readonly #cleanedUp = new Set<string>()
 
   constructor(parts: CleanUpParts) {
     this.#parts = parts
-    this.#reason = errorIn(parts.log.steps.get('failure', '')?.body ?? NO_BODY)
+    this.#reason = decodeStepError(parts.log.steps.get('failure', '')?.body ?? NO_BODY)
   }
 
   /** True if `run.signal` aborts only when the replay reaches the point where the run had stopped. */
-  get #isLate(): boolean {
+  get #delaysAbort(): boolean {
     return noteOf(this.#parts.log.steps, NOTE.cleanUp) === 'late'
   }
 
@@ -58,67 +58,73 @@ export class CleanUp {
    * Invokes the handler once the cancellation is committed, so that a crash cannot revert it after compensation has
    * begun.
    */
-  begin(enter: () => void): void {
+  begin(invoke: () => void): void {
     const { host, attempt, undo } = this.#parts
-    attempt.began()
-    void attempt.keep().then(() => {
-      if (!this.#isLate) host.cancel(this.#reason)
+    attempt.beginWork()
+    void attempt.commit().then(() => {
+      if (!this.#delaysAbort) host.cancel(this.#reason)
       const timer = host.setTimer(GRACE_MS, undo)
       attempt.onEnd = () => timer.cancel()
-      enter()
-      attempt.ended()
+      invoke()
+      attempt.endWork()
     })
   }
 
   /** Called when the handler receives a recorded result. */
-  gave(): void {
-    if (!this.#parts.kept.isBehind && !this.#hasWaited) this.#parts.host.cancel(this.#reason)
+  onResultReplayed(): void {
+    if (!this.#parts.history.hasUndelivered && !this.#hasWaited) this.#parts.host.cancel(this.#reason)
   }
 
   /** Called when the handler reaches a step with `always`. */
-  cleansUp(): void {
-    for (const name of this.#refused.splice(0)) this.#cleanedUp.add(name)
+  onAlwaysStep(): void {
+    for (const name of this.#rejectedNames.splice(0)) this.#cleanedUp.add(name)
   }
 
   /**
    * Rejects an unrecorded call with the cancellation error. Recorded results are delivered first, so races keep their
    * original winner.
    */
-  refusal(name: string): Promise<never> {
-    if (++this.#throws > THROWS_MAX || this.#cleanedUp.has(name)) return NOTHING
-    this.#refused.push(name)
+  cancellation(name: string): Promise<never> {
+    if (++this.#throws > THROWS_MAX || this.#cleanedUp.has(name)) return NEVER_SETTLES
+    this.#rejectedNames.push(name)
     const { host, waits } = this.#parts
-    const refusal = new Unwatched<never>((_, reject) => {
+    const cancellation = new HandledPromise<never>((_, reject) => {
       waits.add(WAIT, () => {
         host.cancel(this.#reason)
         reject(this.#reason)
         return true
       })
     })
-    return refusal.then()
+    return cancellation.then()
   }
 
   /**
    * A handler that checks its signal may exit before it reaches its `finally` block or registers its compensations
    * (`lacksUndo`). Returns true if the handler must be invoked again with a delayed abort.
    */
-  entersAgain(lacksUndo: boolean): boolean {
-    const { log, kept } = this.#parts
-    const isEarly = this.#throws === 0 && (this.#hasWaited || kept.isBehind)
-    if (this.#isLate || !(isEarly || lacksUndo)) return false
-    log.take(noted(log.steps, NOTE.cleanUp, 'late'))
-    log.say()
+  requestReplayIfNeeded(lacksUndo: boolean): boolean {
+    const { log, history } = this.#parts
+    const isEarly = this.#throws === 0 && (this.#hasWaited || history.hasUndelivered)
+    if (this.#delaysAbort || !(isEarly || lacksUndo)) return false
+    log.append(noteEntry(log.steps, NOTE.cleanUp, 'late'))
+    log.flush()
     return true
   }
 }
 
-const WAIT: StepEntry = { ...STEP_ENTRY, kind: 'wait', key: '', state: 'open', at: Number.POSITIVE_INFINITY }
+const WAIT: StepEntry = {
+  ...STEP_ENTRY_DEFAULTS,
+  kind: 'wait',
+  key: '',
+  state: 'open',
+  at: Number.POSITIVE_INFINITY,
+}
 
 /**
  * A promise that never causes an unhandled rejection. Cancelling a wait that nobody awaits, such as the loser of a
  * race, must not crash the process.
  */
-class Unwatched<T> extends Promise<T> {
+class HandledPromise<T> extends Promise<T> {
   // biome-ignore lint/suspicious/noThenProperty: it is a promise
   override then<A = T, B = never>(
     done?: ((value: T) => A | PromiseLike<A>) | null,

@@ -4,7 +4,7 @@
  */
 
 import type { StepEntry } from '../../model/task/steps/entries.ts'
-import { bytesOfBody, isInPieces } from '../../model/task/steps/pieces.ts'
+import { bytesOfBody, isChunked } from '../../model/task/steps/pieces.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepsAttempt } from './step-options.ts'
 
@@ -12,28 +12,28 @@ import type { StepsAttempt } from './step-options.ts'
 const PAGE_BYTES = 2 * 1024 * 1024
 const PAGE_ENTRIES = 2000
 
-export class FetchedPieces {
+export class ChunkFetcher {
   readonly #log: StepLog
   readonly #attempt: StepsAttempt
-  readonly #hold: (missing: StepEntry) => void
+  readonly #onMissing: (missing: StepEntry) => void
   /** The callbacks of pending page requests, in request order. */
-  readonly #pages: Array<(entries: readonly StepEntry[]) => void> = []
+  readonly #pageCallbacks: Array<(entries: readonly StepEntry[]) => void> = []
 
   /** `onMissing` is called with an entry whose chunks cannot be found. */
-  constructor(log: StepLog, attempt: StepsAttempt, hold: (missing: StepEntry) => void) {
+  constructor(log: StepLog, attempt: StepsAttempt, onMissing: (missing: StepEntry) => void) {
     this.#log = log
     this.#attempt = attempt
-    this.#hold = hold
+    this.#onMissing = onMissing
   }
 
   get isWaiting(): boolean {
-    return this.#pages.length > 0
+    return this.#pageCallbacks.length > 0
   }
 
   /** Fetches the bodies of all recorded entries that are stored in chunks. */
-  fill(done: () => void): void {
+  fetchRecorded(done: () => void): void {
     const { steps } = this.#log
-    this.#fetch([...steps.values()].filter(isToFetch), entry => steps.fill(entry), done)
+    this.#fetch([...steps.values()].filter(needsFetch), entry => steps.setFetchedBody(entry), done)
   }
 
   /** Adds entries from the engine. `done` is called only after all bodies have arrived, to preserve message order. */
@@ -41,8 +41,8 @@ export class FetchedPieces {
     const { steps } = this.#log
     const take = (entry: StepEntry): void => void steps.take(entry)
     const isNew = ({ kind, key }: StepEntry): boolean => steps.get(kind, key) === undefined
-    this.#fetch(entries.filter(isToFetch).filter(isNew), take, () => {
-      entries.filter(entry => !isInPieces(entry)).forEach(take)
+    this.#fetch(entries.filter(needsFetch).filter(isNew), take, () => {
+      entries.filter(entry => !isChunked(entry)).forEach(take)
       done()
     })
   }
@@ -53,23 +53,23 @@ export class FetchedPieces {
     let to = from
     for (let bytes = 0; to < entries.length && bytes < PAGE_BYTES && to - from < PAGE_ENTRIES; to++)
       bytes += bytesOfBody(entries[to] as StepEntry)
-    this.#pages.push(page => {
+    this.#pageCallbacks.push(page => {
       if (this.#attempt.hasEnded) return
-      const missing = page.find(isInPieces)
-      if (missing !== undefined) return this.#attempt.whenIdle(() => this.#hold(missing))
+      const missing = page.find(isChunked)
+      if (missing !== undefined) return this.#attempt.whenIdle(() => this.#onMissing(missing))
       for (const entry of page) take(entry)
       this.#fetch(entries, take, done, to)
     })
-    this.#log.want(entries.slice(from, to))
+    this.#log.requestChunks(entries.slice(from, to))
   }
 
   /** Handles the response to the oldest pending page request. */
-  came(page: readonly StepEntry[]): void {
-    this.#pages.shift()?.(page)
+  receivePage(page: readonly StepEntry[]): void {
+    this.#pageCallbacks.shift()?.(page)
   }
 }
 
 /** A consumed message needs no fetch, because its wait entry contains the body. */
-function isToFetch(entry: StepEntry): boolean {
-  return isInPieces(entry) && (entry.kind !== 'message' || entry.state === 'open')
+function needsFetch(entry: StepEntry): boolean {
+  return isChunked(entry) && (entry.kind !== 'message' || entry.state === 'open')
 }

@@ -7,7 +7,7 @@
  */
 
 import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
-import { numbered } from '../../model/task/steps/keys.ts'
+import { parseStepKey } from '../../model/task/steps/keys.ts'
 import { FunctionSource, type NamedCall } from './handler-source.ts'
 
 /** Entries of one kind that the same calls may request. */
@@ -25,7 +25,7 @@ interface Analysis {
   readonly groups: readonly Group[]
 }
 
-export class LeftOver {
+export class UnreplayedSteps {
   /** The unreplayed entries, by kind and key. */
   readonly #entries = new Map<string, StepEntry>()
   /** Cached source analyses, keyed by the source code. Most runs never need one. */
@@ -60,7 +60,7 @@ export class LeftOver {
   }
 
   /** Returns the entries whose names do not appear in any call in these sources. */
-  unnamed(sources: readonly string[]): StepEntry[] {
+  missingFromSource(sources: readonly string[]): StepEntry[] {
     if (this.#entries.size === 0) return []
     return this.#analyse(sources).groups.flatMap(({ calls, entries }) =>
       calls.flat().length === 0 ? [...entries] : [],
@@ -74,7 +74,7 @@ export class LeftOver {
     const groups = new Map<string, Group>()
     for (const entry of this.#entries.values()) {
       const { kind, key } = entry
-      const [name, count] = numbered(key)
+      const [name, count] = parseStepKey(key)
       const calls = functions.map(each => each.callsOf(kind, name))
       const id = `${kind} ${count > 1} ${calls.map(each => each.map(({ at }) => at)).join(';')}`
       const group = groups.get(id) ?? { kind, calls, isRepeat: count > 1, entries: new Set() }

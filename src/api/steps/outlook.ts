@@ -1,15 +1,15 @@
 /** A replay check stops at the first call that has no stored result. This file predicts from the source what would happen after that call. */
 
 import type { StepEntry } from '../../model/task/steps/entries.ts'
-import { keyOf, numbered } from '../../model/task/steps/keys.ts'
+import { parseStepKey, stepKeyOf } from '../../model/task/steps/keys.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import { FunctionSource, startsChildren } from './handler-source.ts'
-import type { KeptSteps } from './replayed-steps.ts'
+import type { StepHistory } from './replayed-steps.ts'
 import { sleepCall, waitCall } from './wait-calls.ts'
 import type { WaitIdentity } from './wait-identity.ts'
 
 /** The call at which the check has stopped. */
-export interface Stop {
+export interface StopPoint {
   readonly name: string
   readonly isNew: boolean
   readonly added: boolean
@@ -17,7 +17,7 @@ export interface Stop {
   sources(): readonly string[]
 }
 
-export interface Outlook {
+export interface ReplayPrediction {
   readonly at: string
   readonly isNew: boolean
   /** Recorded entries that the handler has not replayed and that its source does not mention. */
@@ -26,39 +26,43 @@ export interface Outlook {
   readonly doubtful?: StepEntry | undefined
 }
 
-export function predict(
-  stop: Stop | undefined,
+export function predictReplay(
+  stop: StopPoint | undefined,
   steps: Steps,
-  kept: KeptSteps,
+  history: StepHistory,
   identity: WaitIdentity,
-): Outlook {
+): ReplayPrediction {
   if (stop === undefined) return { at: '', isNew: false, left: [] }
   const { name: at, isNew, added } = stop
-  const sleepNumber = kept.numbers.seriesOf('sleep', 'sleep').next
-  const sleep = steps.get('sleep', keyOf('sleep', 'sleep', sleepNumber))
-  const unasked = kept.unasked()
-  if (sleep === undefined && unasked.length === 0) return { at, isNew, left: [] }
+  const sleepNumber = history.numbers.seriesOf('sleep', 'sleep').next
+  const sleep = steps.get('sleep', stepKeyOf('sleep', 'sleep', sleepNumber))
+  const unreplayed = history.missingCalls()
+  if (sleep === undefined && unreplayed.length === 0) return { at, isNew, left: [] }
 
   const sources = stop.sources()
   const functions = sources.map(source => new FunctionSource(source))
   // Most calls of `all` have no name.
   const expectsChildren = isNew && sources.some(startsChildren)
-  const left = kept
-    .unasked(kept.leftOver.unnamed(sources))
+  const left = history
+    .missingCalls(history.unreplayed.missingFromSource(sources))
     .filter(({ kind }) => kind !== 'all' || !expectsChildren)
   const next = !isNew ? 'stored' : added ? 'added' : 'new'
 
   const [duration] = functions.flatMap(({ unnamedSleeps }) => unnamedSleeps[sleepNumber - 1] ?? [])
-  if (sleep !== undefined && duration !== undefined && identity.wouldDoubt(sleepCall(duration), sleep, next))
+  if (
+    sleep !== undefined &&
+    duration !== undefined &&
+    identity.wouldBeAmbiguous(sleepCall(duration), sleep, next)
+  )
     return { at, isNew, left, doubtful: sleep }
-  const doubtful = unasked.find(entry => {
-    const [name, count] = numbered(entry.key)
-    if (entry.kind !== 'wait' || entry.key !== keyOf('wait', name, count)) return false
+  const doubtful = unreplayed.find(entry => {
+    const [name, count] = parseStepKey(entry.key)
+    if (entry.kind !== 'wait' || entry.key !== stepKeyOf('wait', name, count)) return false
     const calls = functions.flatMap(each => each.callsOf('wait', name))
     return (
       calls.length > 0 &&
       calls.every(({ kind }) => kind === 'wait') &&
-      identity.wouldDoubt(waitCall(name), entry, next)
+      identity.wouldBeAmbiguous(waitCall(name), entry, next)
     )
   })
   return { at, isNew, left, doubtful }

@@ -9,18 +9,18 @@ import { printable } from '../../lib/text.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import { Run, type TaskRecord } from '../../model/task/record.ts'
 import { mayRetry } from '../../model/task/retry.ts'
-import { NO_BODY, valueIn } from '../../model/task/steps/entries.ts'
+import { NO_BODY, parseEntryBody } from '../../model/task/steps/entries.ts'
 import { type Hold, holdText, NOTE, namesText } from '../../model/task/steps/notes.ts'
-import { fromPieces } from '../../model/task/steps/pieces.ts'
+import { fromChunks } from '../../model/task/steps/pieces.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { WireError } from '../../model/wire/frame.ts'
-import { decodeSteps, encodeKnown, encodeNews } from '../../model/wire/steps.ts'
+import { decodeSteps, encodeRecordedSteps, encodeStepUpdate } from '../../model/wire/steps.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { definedIn, sourceOf } from '../handlers/define-handler.ts'
-import { placeOf } from '../handlers/handler-at.ts'
+import { getHandlerMetadata, sourceOf } from '../handlers/define-handler.ts'
+import { getHandlerPlacement } from '../handlers/handler-at.ts'
 import { type AnyHandler, InlineExecutor } from '../handlers/inline-executor.ts'
-import { type AddedHandler, HandlerRun, type RunHost } from '../handlers/run.ts'
-import { doubtOf, reasonOf } from './holds.ts'
+import { type HandlerRegistration, HandlerRun, type RunHost } from '../handlers/run.ts'
+import { ambiguousHoldReason, createHoldReason } from './holds.ts'
 
 /** An exported task record. `pieces` contains the result chunks that the record refers to, by ID. */
 export interface StoredTask {
@@ -73,42 +73,42 @@ export interface CheckReport {
   readonly text: string
 }
 
-type RehearsalClock = Pick<Clock, 'now' | 'defer' | 'setTimer'>
+type ReplayCheckClock = Pick<Clock, 'now' | 'defer' | 'setTimer'>
 
 /** Appears in the error message when the sandbox blocks a handler's side effect (see cli/check-host.ts). */
-export const KEPT_FROM = 'Access to this API has been restricted'
+export const SANDBOX_ERROR_TEXT = 'Access to this API has been restricted'
 /** The time limit for replaying one run. Workflow timers are capped at half of this limit. */
-const ENTRY_MS = 10_000
+const REPLAY_TIMEOUT_MS = 10_000
 /**
  * Further findings are grouped by handler only, because step names that contain IDs would make every finding unique.
  */
 const FINDINGS_MAX = 10
 const RUNS_SHOWN = 3
 
-export class Rehearsal {
+export class ReplayCheck {
   readonly #handlers: Readonly<Record<string, unknown>>
-  readonly #clock: RehearsalClock
+  readonly #clock: ReplayCheckClock
   readonly #number: number
-  readonly #added = new Map<string, Promise<AddedHandler | undefined>>()
+  readonly #registrations = new Map<string, Promise<HandlerRegistration | undefined>>()
 
   /**
    * `number` is the handlers' registration number: 1 in a new process, and higher if they replace registered handlers.
    */
-  constructor(handlers: Readonly<Record<string, unknown>>, clock: RehearsalClock, number = 1) {
+  constructor(handlers: Readonly<Record<string, unknown>>, clock: ReplayCheckClock, number = 1) {
     this.#number = number
     this.#handlers = handlers
     this.#clock = clock
   }
 
   /** Checks the unfinished workflow runs of a task. Rejects with CorruptBytes if the record is invalid. */
-  async of({ record: text, pieces }: StoredTask): Promise<CheckedRun[]> {
+  async checkTask({ record: text, pieces }: StoredTask): Promise<CheckedRun[]> {
     const record = decodeExport(
       Buffer.from(text, 'base64'),
       0,
       (_, instant, manual) => new Run(instant, manual),
     )
     const runs = record.runs.filter(
-      run => record.isOpen(run) && (run.steps?.version ?? 0) > 0 && run.steps?.isUndone === false,
+      run => record.isOpen(run) && (run.steps?.version ?? 0) > 0 && run.steps?.isCompensating === false,
     )
     if (runs.length === 0) return []
     const { id, life, firstLife, definition } = record
@@ -120,17 +120,17 @@ export class Rehearsal {
         name,
         ...(handler === undefined
           ? { verdict: 'unknown' as const, text: `because handler ${name} was not provided` }
-          : await this.#enter(handler, record, run, pieces)),
+          : await this.#replay(handler, record, run, pieces)),
       })),
     )
   }
 
-  #handlerOf(name: string): Promise<AddedHandler | undefined> {
-    const load = async (): Promise<AddedHandler | undefined> => {
+  #handlerOf(name: string): Promise<HandlerRegistration | undefined> {
+    const load = async (): Promise<HandlerRegistration | undefined> => {
       if (!Object.hasOwn(this.#handlers, name)) return undefined
-      const place = placeOf(this.#handlers[name])
+      const place = getHandlerPlacement(this.#handlers[name])
       const handle = place === undefined ? (this.#handlers[name] as AnyHandler) : await place.load()
-      const version = place?.options.version ?? definedIn(handle)?.options.version ?? 1
+      const version = place?.options.version ?? getHandlerMetadata(handle)?.options.version ?? 1
       return {
         name,
         version,
@@ -139,41 +139,41 @@ export class Rehearsal {
         executor: new InlineExecutor(handle, sourceOf(handle)),
       }
     }
-    const added = this.#added.get(name) ?? load()
-    this.#added.set(name, added)
+    const added = this.#registrations.get(name) ?? load()
+    this.#registrations.set(name, added)
     return added
   }
 
-  #enter(
-    handler: AddedHandler,
+  #replay(
+    handler: HandlerRegistration,
     record: TaskRecord,
     stored: Run,
     pieces: StoredTask['pieces'],
-  ): Promise<Found> {
+  ): Promise<RunVerdict> {
     const clock = this.#clock
     const { id: task, life, firstLife, definition } = record
     const { instant } = stored
-    const { promise, resolve } = Promise.withResolvers<Found>()
+    const { promise, resolve } = Promise.withResolvers<RunVerdict>()
     const begun = stored.state === 'waiting' ? 0 : 1
     let hold: Hold | undefined
-    const timer = clock.setTimer(ENTRY_MS, () =>
+    const timer = clock.setTimer(REPLAY_TIMEOUT_MS, () =>
       end({
         verdict: 'unknown',
-        text: `because the handler was still executing code outside of steps after ${ENTRY_MS / 1000} s`,
+        text: `because the handler was still executing code outside of steps after ${REPLAY_TIMEOUT_MS / 1000} s`,
       }),
     )
-    const end = (found: Found): void => {
+    const end = (found: RunVerdict): void => {
       timer.cancel()
       run.end()
       resolve(found)
     }
-    const said = (bytes: Uint8Array): void => {
+    const onStepUpdate = (bytes: Uint8Array): void => {
       const { entries, wanted } = decodeSteps(bytes)
       for (const { kind, key, body } of entries)
-        if (kind === 'begin' && key === NOTE.hold) hold = valueIn(body) as Hold | undefined
-      const fetched = wanted?.map(entry => fromPieces({ task, instant }, entry, id => pieces[id]))
+        if (kind === 'begin' && key === NOTE.hold) hold = parseEntryBody(body) as Hold | undefined
+      const fetched = wanted?.map(entry => fromChunks({ task, instant }, entry, id => pieces[id]))
       if (fetched !== undefined)
-        clock.defer(() => run.steps.news(encodeNews({ committed: 0, entries: [], fetched })))
+        clock.defer(() => run.steps.receiveUpdate(encodeStepUpdate({ committed: 0, entries: [], fetched })))
     }
     const host: RunHost = {
       progress: () => undefined,
@@ -182,14 +182,15 @@ export class Rehearsal {
       owned: async () => true,
       now: () => clock.now(),
       steps: {
-        isRehearsal: true,
-        say: (_, bytes) => said(bytes),
+        isReplayCheck: true,
+        sendSteps: (_, bytes) => onStepUpdate(bytes),
         child: () => NO_BODY,
-        leave: () => end(hold === undefined ? outlookOf(run) : { verdict: 'held', text: holdText(hold) }),
+        suspend: () =>
+          end(hold === undefined ? predictVerdict(run) : { verdict: 'held', text: holdText(hold) }),
         failed: (_, error) => end(failureOf(error)),
         random: () => 0,
         defer: callback => clock.defer(callback),
-        setTimer: (ms, callback) => clock.setTimer(Math.min(ms, ENTRY_MS / 2), callback),
+        setTimer: (ms, callback) => clock.setTimer(Math.min(ms, REPLAY_TIMEOUT_MS / 2), callback),
       },
     }
     const run = new HandlerRun(
@@ -207,31 +208,31 @@ export class Rehearsal {
         ...{ attempt: stored.attempt + begun, wantsStarted: false, fence: undefined, priority: 0 },
         ...{ source: definition.source, payloadStart: definition.payloadStart, payloadEnd: definition.end },
         isLast: !mayRetry(stored.roundAttempts + begun, definition.policy),
-        steps: encodeKnown(stored.steps as Steps, clock.now()),
+        steps: encodeRecordedSteps(stored.steps as Steps, clock.now()),
       },
       host,
     )
     handler.executor.start(run, {
       started: () => undefined,
-      ended: (_, kind, body) => end(kind === 'completed' ? GOES_ON : failureOf(body ?? '{}')),
+      ended: (_, kind, body) => end(kind === 'completed' ? CONTINUES : failureOf(body ?? '{}')),
     })
     return promise
   }
 }
 
-type Found = Pick<CheckedRun, 'verdict' | 'text'>
+type RunVerdict = Pick<CheckedRun, 'verdict' | 'text'>
 
-const GOES_ON: Found = { verdict: 'goes-on', text: '' }
+const CONTINUES: RunVerdict = { verdict: 'goes-on', text: '' }
 
 /**
  * Predicts the outcome after the replay has stopped. An unreplayed step that is missing from the source would block the
  * run later.
  */
-function outlookOf(run: HandlerRun): Found {
-  const { at, isNew, left, doubtful } = run.steps.outlook
-  if (doubtful !== undefined) return { verdict: 'held', text: holdText(doubtOf(doubtful)) }
-  if (left.length === 0 || at === '') return GOES_ON
-  const names = namesText(reasonOf('end', at, left))
+function predictVerdict(run: HandlerRun): RunVerdict {
+  const { at, isNew, left, doubtful } = run.steps.prediction
+  if (doubtful !== undefined) return { verdict: 'held', text: holdText(ambiguousHoldReason(doubtful)) }
+  if (left.length === 0 || at === '') return CONTINUES
+  const names = namesText(createHoldReason('end', at, left))
   if (!isNew) return { verdict: 'held', text: `after '${at}' (the handler no longer calls ${names})` }
   return {
     verdict: 'unknown',
@@ -239,9 +240,9 @@ function outlookOf(run: HandlerRun): Found {
   }
 }
 
-function failureOf(json: string): Found {
+function failureOf(json: string): RunVerdict {
   const { message = '', stack = '' } = JSON.parse(json) as Partial<WireError>
-  if (!`${message} ${stack}`.includes(KEPT_FROM))
+  if (!`${message} ${stack}`.includes(SANDBOX_ERROR_TEXT))
     return { verdict: 'fails', text: `with: ${message.slice(0, 200)}` }
   return {
     verdict: 'unknown',
@@ -249,16 +250,20 @@ function failureOf(json: string): Found {
   }
 }
 
-const WORDS = { held: 'would be blocked', fails: 'would fail', unknown: 'could not be checked' } as const
+const VERDICT_LABELS = {
+  held: 'would be blocked',
+  fails: 'would fail',
+  unknown: 'could not be checked',
+} as const
 
 export class CheckTally {
   #runs = 0
-  #goOn = 0
+  #continuingCount = 0
   readonly #findings = new Map<string, Omit<CheckedRun, 'run'> & { count: number; runs: string[] }>()
 
   add({ run, name, verdict, text: own }: CheckedRun): void {
     this.#runs++
-    if (verdict === 'goes-on') return void this.#goOn++
+    if (verdict === 'goes-on') return void this.#continuingCount++
     const isKnown = this.#findings.size < FINDINGS_MAX || this.#findings.has(`${verdict} ${name} ${own}`)
     const text = isKnown ? own : `elsewhere in ${name}`
     const finding = this.#findings.get(`${verdict} ${name} ${text}`) ?? {
@@ -273,12 +278,12 @@ export class CheckTally {
   }
 
   get report(): CheckReport {
-    const [runs, goOn] = [this.#runs, this.#goOn]
+    const [runs, goOn] = [this.#runs, this.#continuingCount]
     const findings = [...this.#findings.values()].sort((a, b) => b.count - a.count)
     // The summary omits handler names, so identical findings from different handlers are merged.
     const alike = Map.groupBy(
       findings,
-      ({ verdict, text }) => `${WORDS[verdict as keyof typeof WORDS]} ${text}`,
+      ({ verdict, text }) => `${VERDICT_LABELS[verdict as keyof typeof VERDICT_LABELS]} ${text}`,
     )
     const parts = [...alike].map(
       ([words, each]) => `${each.reduce((sum, { count }) => sum + count, 0)} ${words}`,

@@ -2,24 +2,29 @@
 
 import { Heap } from '../../lib/heap.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
-import { ASKED, isSetAside, type StepEntry, type StepKind } from '../../model/task/steps/entries.ts'
-import { firstKey, keyOf } from '../../model/task/steps/keys.ts'
+import {
+  CALL_KINDS,
+  isAbandonedEntry,
+  type StepEntry,
+  type StepKind,
+} from '../../model/task/steps/entries.ts'
+import { originalKeyOf, stepKeyOf } from '../../model/task/steps/keys.ts'
 import { droppedNote, noteOf } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { CallNumbers } from './call-numbers.ts'
-import { LeftOver } from './left-over.ts'
+import { UnreplayedSteps } from './left-over.ts'
 
 const NONE: readonly StepEntry[] = Object.freeze([])
 /** Entry kinds that do not correspond to a call in the handler. */
-const SILENT: readonly StepKind[] = ['begin', 'child', 'message', 'undo', 'failure']
+const INTERNAL_KINDS: readonly StepKind[] = ['begin', 'child', 'message', 'undo', 'failure']
 /** Entry kinds with a side effect or a value. Unlike sleeps, a handler must replay them. */
-const LASTING: readonly StepKind[] = ['step', 'wait', 'all']
+const MUST_REPLAY_KINDS: readonly StepKind[] = ['step', 'wait', 'all']
 
 const NO_NAMES: readonly string[] = Object.freeze([])
-const NOTHING_LEFT = new LeftOver(NONE)
+const NOTHING_LEFT = new UnreplayedSteps(NONE)
 
 /** The result of looking up a call: its key, and its recorded entry if there is one. */
-export interface Asked {
+export interface StepLookup {
   readonly key: string
   readonly known: StepEntry | undefined
   /** True if the run has never started this call. */
@@ -28,28 +33,28 @@ export interface Asked {
   readonly ownKey?: string
 }
 
-interface Late {
+interface QueuedResult {
   readonly entry: StepEntry
-  readonly give: () => void
+  readonly deliver: () => void
 }
 
-export class KeptSteps {
+export class StepHistory {
   /** Recorded results in the order in which they settled. Those before `#position` have been delivered. */
-  readonly #kept: readonly StepEntry[]
-  #at = 0
+  readonly #results: readonly StepEntry[]
+  #position = 0
   /**
    * Results delivered ahead of `#position`. Stored as kind and key, because fetching a body replaces the entry object.
    */
-  readonly #given = new Set<string>()
+  readonly #deliveredEarly = new Set<string>()
   /** Requested results that are queued for delivery in their recorded order. */
-  #late: Heap<Late> | undefined
+  #queued: Heap<QueuedResult> | undefined
   /** True from the delivery of a result until the next microtask. */
-  #hasGiven = false
+  #hasJustDelivered = false
   readonly numbers: CallNumbers
-  readonly leftOver: LeftOver
+  readonly unreplayed: UnreplayedSteps
   /** The keys of the `run.all()` calls so far. One call may have started several groups. */
   #calls: Set<string> | undefined
-  readonly #known: Steps | undefined
+  readonly #recorded: Steps | undefined
   /** True until the replay passes the wait at which the run was suspended. */
   #isBeforeWait: boolean
   readonly #defer: (callback: () => void) => void
@@ -63,62 +68,66 @@ export class KeptSteps {
   ) {
     this.numbers = numbers
     this.#defer = defer
-    this.#known = known
-    this.#isBeforeWait = known !== undefined && standsAtWait(known)
-    this.#kept =
+    this.#recorded = known
+    this.#isBeforeWait = known !== undefined && isSuspendedAtWait(known)
+    this.#results =
       known === undefined
         ? NONE
         : [...known.values()]
-            .filter(entry => entry.state !== 'open' && !SILENT.includes(entry.kind) && !isSetAside(entry))
+            .filter(
+              entry =>
+                entry.state !== 'open' && !INTERNAL_KINDS.includes(entry.kind) && !isAbandonedEntry(entry),
+            )
             .sort((a, b) => a.order - b.order)
     let handler: string | undefined
     const isLeft = (entry: StepEntry): boolean => {
-      const dropped = LASTING.includes(entry.kind) ? noteOf(known, droppedNote(entry)) : true
+      const dropped = MUST_REPLAY_KINDS.includes(entry.kind) ? noteOf(known, droppedNote(entry)) : true
       if (typeof dropped !== 'string') return dropped !== true
       handler ??= hashText(source)
       return dropped !== handler
     }
-    this.leftOver = this.#kept.length === 0 ? NOTHING_LEFT : new LeftOver(this.#kept.filter(isLeft))
+    this.unreplayed =
+      this.#results.length === 0 ? NOTHING_LEFT : new UnreplayedSteps(this.#results.filter(isLeft))
   }
 
   /** The stored results, in the order in which they were settled. */
   get results(): readonly StepEntry[] {
-    return this.#kept
+    return this.#results
   }
 
   /** Skips a recorded result that the handler will never request. */
   skip(entry: StepEntry): void {
-    if (entry.state !== 'open') this.#passed(entry)
+    if (entry.state !== 'open') this.#markDelivered(entry)
   }
 
   get isEmpty(): boolean {
-    return this.#kept.length === 0
+    return this.#results.length === 0
   }
 
   /** True while some recorded results have not been delivered. */
-  get isBehind(): boolean {
-    return this.#at < this.#kept.length
+  get hasUndelivered(): boolean {
+    return this.#position < this.#results.length
   }
 
   /** True while the handler is re-executing code that an earlier invocation already ran. */
-  get isRepeating(): boolean {
-    return this.isBehind || this.#isBeforeWait
+  get isReplaying(): boolean {
+    return this.hasUndelivered || this.#isBeforeWait
   }
 
   /** Called when a wait ends or a new call starts. The code after that point runs for the first time. */
-  wentOn(): void {
+  markResumed(): void {
     this.#isBeforeWait = false
   }
 
-  get #hasLate(): boolean {
-    return (this.#late?.length ?? 0) > 0
+  get #hasQueued(): boolean {
+    return (this.#queued?.length ?? 0) > 0
   }
 
   /**
    * Calls back after the queued results are delivered, so that a new result cannot win a race against a recorded one.
    */
-  afterLate(callback: () => void): void {
-    if (this.isBehind && this.#hasLate) this.#defer(() => this.afterLate(callback))
+  afterQueuedResults(callback: () => void): void {
+    if (this.hasUndelivered && this.#hasQueued) this.#defer(() => this.afterQueuedResults(callback))
     else callback()
   }
 
@@ -126,27 +135,27 @@ export class KeptSteps {
    * Numbers a call and finds its recorded entry. For a wait, `name` is the message name and `label` is the `name`
    * option. `was` lists previous names or labels.
    */
-  ask(kind: StepKind, name: string, label = '', was: readonly string[] = NO_NAMES): Asked {
+  lookUp(kind: StepKind, name: string, label = '', was: readonly string[] = NO_NAMES): StepLookup {
     const count = this.count(kind, name, label)
-    if (this.#known === undefined)
-      return { key: keyOf(kind, name, count, 1, label), known: undefined, isNew: true }
-    let asked = find(this.#known, kind, name, count, label)
+    if (this.#recorded === undefined)
+      return { key: stepKeyOf(kind, name, count, 1, label), known: undefined, isNew: true }
+    let lookup = find(this.#recorded, kind, name, count, label)
     for (const former of was) {
-      if (asked.isNew) asked = this.#former(asked, kind, former, label)
-      if (asked.isNew && label !== '') asked = this.#former(asked, kind, name, former)
+      if (lookup.isNew) lookup = this.#lookUpPreviousName(lookup, kind, former, label)
+      if (lookup.isNew && label !== '') lookup = this.#lookUpPreviousName(lookup, kind, name, former)
       // The wait may previously have had no label.
-      if (asked.isNew && label !== '') asked = this.#former(asked, kind, former, '')
+      if (lookup.isNew && label !== '') lookup = this.#lookUpPreviousName(lookup, kind, former, '')
     }
-    const { key, known } = asked
-    this.leftOver.delete(kind, key)
-    if (known === undefined || (kind === 'step' && known.state === 'open')) this.wentOn()
-    return asked
+    const { key, known } = lookup
+    this.unreplayed.delete(kind, key)
+    if (known === undefined || (kind === 'step' && known.state === 'open')) this.markResumed()
+    return lookup
   }
 
   /** Looks up a call under a previous name. A match uses up a call number of that name. */
-  #former(own: Asked, kind: StepKind, name: string, label: string): Asked {
+  #lookUpPreviousName(own: StepLookup, kind: StepKind, name: string, label: string): StepLookup {
     const count = this.numbers.peek(this.numbers.seriesOf(kind, name, label))
-    const found = find(this.#known as Steps, kind, name, count, label)
+    const found = find(this.#recorded as Steps, kind, name, count, label)
     if (found.isNew) return own
     this.count(kind, name, label)
     return { ...found, ownKey: own.key }
@@ -158,57 +167,57 @@ export class KeptSteps {
   }
 
   /** Marks these groups as replayed by a `run.all()` call. */
-  askedAll(call: string, groups: readonly StepEntry[]): void {
+  markGroupsReplayed(call: string, groups: readonly StepEntry[]): void {
     this.#calls ??= new Set()
     this.#calls.add(call)
-    for (const { key } of groups) this.leftOver.delete('all', key)
+    for (const { key } of groups) this.unreplayed.delete('all', key)
   }
 
   /**
    * Returns the unreplayed entries that indicate a code change. Excludes groups of calls that were made, and steps from
    * `catch` blocks.
    */
-  unasked(entries = this.leftOver.values()): StepEntry[] {
+  missingCalls(entries = this.unreplayed.values()): StepEntry[] {
     return entries
-      .filter(({ kind, key }) => kind !== 'all' || this.#calls?.has(firstKey(key)) !== true)
-      .filter(entry => noteOf(this.#known, droppedNote(entry)) === undefined)
+      .filter(({ kind, key }) => kind !== 'all' || this.#calls?.has(originalKeyOf(key)) !== true)
+      .filter(entry => noteOf(this.#recorded, droppedNote(entry)) === undefined)
   }
 
   /**
    * Delivers a recorded result, immediately if it is next in order. Other results each get their own event-loop turn,
    * so that races between steps keep their original winner.
    */
-  give(entry: StepEntry, give: () => void): void {
-    if (isSame(this.#kept[this.#at], entry) && !this.#hasGiven) {
-      this.#hasGiven = true
+  deliver(entry: StepEntry, deliver: () => void): void {
+    if (isSame(this.#results[this.#position], entry) && !this.#hasJustDelivered) {
+      this.#hasJustDelivered = true
       queueMicrotask(() => {
-        this.#hasGiven = false
+        this.#hasJustDelivered = false
       })
-      this.#passed(entry)
-      return give()
+      this.#markDelivered(entry)
+      return deliver()
     }
-    this.#late ??= new Heap<Late>([], (a, b) => a.entry.order - b.entry.order)
-    this.#late.push({ entry, give })
-    if (this.#late.length === 1) this.#defer(() => this.#giveLate())
+    this.#queued ??= new Heap<QueuedResult>([], (a, b) => a.entry.order - b.entry.order)
+    this.#queued.push({ entry, deliver })
+    if (this.#queued.length === 1) this.#defer(() => this.#deliverQueued())
   }
 
-  #giveLate(): void {
-    const first = this.#late?.pop()
+  #deliverQueued(): void {
+    const first = this.#queued?.pop()
     if (first === undefined) return
-    this.#passed(first.entry)
-    first.give()
-    if (this.#hasLate) this.#defer(() => this.#giveLate())
+    this.#markDelivered(first.entry)
+    first.deliver()
+    if (this.#hasQueued) this.#defer(() => this.#deliverQueued())
   }
 
-  #passed(entry: StepEntry): void {
-    if (isSame(this.#kept[this.#at], entry)) this.#at++
-    else this.#given.add(`${entry.kind} ${entry.key}`)
+  #markDelivered(entry: StepEntry): void {
+    if (isSame(this.#results[this.#position], entry)) this.#position++
+    else this.#deliveredEarly.add(`${entry.kind} ${entry.key}`)
     for (
-      let next = this.#kept[this.#at];
-      this.#given.size > 0 && next !== undefined;
-      next = this.#kept[++this.#at]
+      let next = this.#results[this.#position];
+      this.#deliveredEarly.size > 0 && next !== undefined;
+      next = this.#results[++this.#position]
     )
-      if (!this.#given.delete(`${next.kind} ${next.key}`)) return
+      if (!this.#deliveredEarly.delete(`${next.kind} ${next.key}`)) return
   }
 }
 
@@ -216,13 +225,13 @@ export class KeptSteps {
  * Finds a call's entry, skipping superseded entries. The replacement either continues an unfinished entry or starts
  * again.
  */
-function find(steps: Steps, kind: StepKind, name: string, count: number, label: string): Asked {
-  let key = keyOf(kind, name, count, 1, label)
+function find(steps: Steps, kind: StepKind, name: string, count: number, label: string): StepLookup {
+  let key = stepKeyOf(kind, name, count, 1, label)
   let known = steps.get(kind, key)
   const isNew = known === undefined
-  for (let again = 2; known !== undefined && isSetAside(known); again++) {
+  for (let again = 2; known !== undefined && isAbandonedEntry(known); again++) {
     const left = known
-    key = keyOf(kind, name, count, again, label)
+    key = stepKeyOf(kind, name, count, again, label)
     known = steps.get(kind, key)
     if (known === undefined && left.order === 0) return { key, known: { ...left, key, state: 'open' }, isNew }
   }
@@ -234,6 +243,6 @@ function isSame(kept: StepEntry | undefined, { kind, key }: StepEntry): boolean 
 }
 
 /** A blocked run's waits are superseded, so its open hold note also counts as a wait. */
-function standsAtWait(steps: Steps): boolean {
-  return steps.open().some(({ kind, body }) => ASKED.includes(kind) || body.length > 0)
+function isSuspendedAtWait(steps: Steps): boolean {
+  return steps.open().some(({ kind, body }) => CALL_KINDS.includes(kind) || body.length > 0)
 }

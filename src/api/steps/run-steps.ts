@@ -8,30 +8,36 @@ import { CarillonError } from '../../errors.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
-import { STEP_ENTRY, type StepEntry, type StepKind } from '../../model/task/steps/entries.ts'
-import { firstKey, keyOf, nameOfKey, numbered, shownName } from '../../model/task/steps/keys.ts'
-import { droppedNote, isCleanUp, NOTE, noted, noteOf } from '../../model/task/steps/notes.ts'
-import { isInPieces } from '../../model/task/steps/pieces.ts'
+import { STEP_ENTRY_DEFAULTS, type StepEntry, type StepKind } from '../../model/task/steps/entries.ts'
+import {
+  nameOfKey,
+  originalKeyOf,
+  parseStepKey,
+  stepDisplayName,
+  stepKeyOf,
+} from '../../model/task/steps/keys.ts'
+import { droppedNote, isCleanUp, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
+import { isChunked } from '../../model/task/steps/pieces.ts'
 import { Steps } from '../../model/task/steps.ts'
-import { decodeNews } from '../../model/wire/steps.ts'
+import { decodeStepUpdate } from '../../model/wire/steps.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
-import { Attempt } from './attempt.ts'
+import { WorkflowAttempt } from './attempt.ts'
 import { CallOrder, type TrackedCall } from './call-order.ts'
 import { CallSite } from './call-site.ts'
 import { childrenPlan } from './child-groups.ts'
 import { ChildWaits } from './child-waits.ts'
-import { CleanUp } from './clean-up.ts'
-import { FetchedPieces } from './fetched-pieces.ts'
-import { Holds, reasonOf } from './holds.ts'
-import { type Outlook, predict, type Stop } from './outlook.ts'
-import { type Asked, KeptSteps } from './replayed-steps.ts'
-import { StepCalls, type StepFunction, type StepUnderWay } from './step-calls.ts'
+import { CancellationCleanup } from './clean-up.ts'
+import { ChunkFetcher } from './fetched-pieces.ts'
+import { createHoldReason, ReplayGuard } from './holds.ts'
+import { predictReplay, type ReplayPrediction, type StopPoint } from './outlook.ts'
+import { StepHistory, type StepLookup } from './replayed-steps.ts'
+import { type ActiveStep, StepCalls, type StepFunction } from './step-calls.ts'
 import { StepLog } from './step-log.ts'
 import {
   type ChildrenOptions,
   checkStepName,
-  NOTHING,
-  planOf,
+  NEVER_SETTLES,
+  parseStepOptions,
   type SleepOptions,
   type StepOptions,
   type StepPlan,
@@ -40,60 +46,63 @@ import {
   withLimits,
 } from './step-options.ts'
 import { resultOf } from './step-values.ts'
-import { UndoSteps } from './undo-steps.ts'
+import { Compensations } from './undo-steps.ts'
 import { deadlineOf, type ParsedWait, sleepCall, sleepUntilCall, waitCall } from './wait-calls.ts'
 import { WaitIdentity } from './wait-identity.ts'
 import type { Waits } from './waits.ts'
 
 /** A gap this long between a result and the next call means that the handler did work outside of steps. */
-const SLOW_MS = 20
+const OUTSIDE_WORK_MS = 20
 /** How many sleeps a replay check skips to find out whether recorded steps follow them. */
-const PASSED_MAX = 100
+const SKIPPED_SLEEPS_MAX = 100
 
 export class RunSteps {
   readonly #host: StepsHost
-  readonly #kept: KeptSteps
-  readonly #enteredAt: number
+  readonly #history: StepHistory
+  readonly #invokedAt: number
   /** Undefined if the run has no recorded steps. */
-  readonly #holds: Holds | undefined
-  readonly #cleanUp: CleanUp | undefined
-  #pieces: FetchedPieces | undefined
+  readonly #guard: ReplayGuard | undefined
+  readonly #cleanUp: CancellationCleanup | undefined
+  #lazyChunks: ChunkFetcher | undefined
   /** The call at which a replay check stopped. */
-  #stop: Stop | undefined
-  #passed = 0
+  #stopPoint: StopPoint | undefined
+  #skippedSleeps = 0
   readonly #log: StepLog
   readonly #waits: Waits
-  readonly #attempt: Attempt
+  readonly #attempt: WorkflowAttempt
   readonly #calls: StepCalls
   readonly #order: CallOrder
   readonly #site: CallSite
-  #madeIdentity: WaitIdentity | undefined
-  #madeChildren: ChildWaits | undefined
-  #madeUndo: UndoSteps | undefined
+  #lazyIdentity: WaitIdentity | undefined
+  #lazyChildren: ChildWaits | undefined
+  #lazyCompensations: Compensations | undefined
 
   constructor(host: StepsHost, known: Steps | undefined) {
     this.#host = host
     this.#log = new StepLog(host, known ?? new Steps(), known !== undefined)
     this.#order = new CallOrder(received => known && this.#identity.received(received))
     this.#site = new CallSite(host, this.#log, this.#order)
-    this.#kept = new KeptSteps(known, host.source, this.#site.numbers, callback => host.defer(callback))
-    this.#attempt = new Attempt(host, this.#log, this.#kept)
+    this.#history = new StepHistory(known, host.source, this.#site.numbers, callback => host.defer(callback))
+    this.#attempt = new WorkflowAttempt(host, this.#log, this.#history)
     this.#waits = this.#attempt.waits
     const parts = this.#parts
-    this.#calls = new StepCalls({ ...parts, mayUndo: (entry, undo) => this.#undo.add(entry, undo) })
-    this.#enteredAt = this.#waits.gaveAt
+    this.#calls = new StepCalls({
+      ...parts,
+      addCompensation: (entry, undo) => this.#compensations.add(entry, undo),
+    })
+    this.#invokedAt = this.#waits.lastResultAt
     if (known === undefined) return
-    this.#holds = new Holds({ ...parts, captureSources: () => this.#site.captureSources() })
-    if (isCleanUp(known)) this.#cleanUp = new CleanUp({ ...parts, undo: () => this.undo() })
+    this.#guard = new ReplayGuard({ ...parts, captureSources: () => this.#site.captureSources() })
+    if (isCleanUp(known)) this.#cleanUp = new CancellationCleanup({ ...parts, undo: () => this.undo() })
   }
 
   /** Prepares a run with recorded steps, and then calls `invoke` unless the run is blocked. */
-  prepare(enter: () => void): void {
-    if (this.#holds?.admits() === false) return
+  prepare(invoke: () => void): void {
+    if (this.#guard?.allowsInvocation() === false) return
     const cleanUp = this.#cleanUp
-    const go = cleanUp === undefined ? enter : () => cleanUp.begin(enter)
-    if (this.#log.steps.inPiecesCount === 0) go()
-    else this.#fetched.fill(go)
+    const go = cleanUp === undefined ? invoke : () => cleanUp.begin(invoke)
+    if (this.#log.steps.chunkedCount === 0) go()
+    else this.#chunks.fetchRecorded(go)
   }
 
   get isCleanUp(): boolean {
@@ -102,7 +111,7 @@ export class RunSteps {
 
   /** The version of the handler that began the run. */
   get version(): number {
-    return this.#log.steps.version || (this.#kept.isEmpty ? this.#host.handlerVersion : 1)
+    return this.#log.steps.version || (this.#history.isEmpty ? this.#host.handlerVersion : 1)
   }
 
   /** The payload that replaces the task's payload, for example after `run.restart()`. */
@@ -111,36 +120,36 @@ export class RunSteps {
   }
 
   /** True while the handler is re-executing code that an earlier invocation already ran. */
-  get isRepeating(): boolean {
-    return this.#kept.isRepeating
+  get isReplaying(): boolean {
+    return this.#history.isReplaying
   }
 
   /** Returns the recorded steps that the handler has not replayed. */
-  forgotten(): readonly StepEntry[] {
-    const entries = this.#kept.unasked()
-    return this.#holds?.drops(entries) === true ? [] : entries
+  missingSteps(): readonly StepEntry[] {
+    const entries = this.#history.missingCalls()
+    return this.#guard?.dropIfIgnored(entries) === true ? [] : entries
   }
 
-  holdAtEnd(forgotten: readonly StepEntry[]): void {
-    this.#holds?.hold(reasonOf('end', '', forgotten))
+  holdAtEnd(missingSteps: readonly StepEntry[]): void {
+    this.#guard?.hold(createHoldReason('end', '', missingSteps))
   }
 
-  get outlook(): Outlook {
-    return predict(this.#stop, this.#log.steps, this.#kept, this.#identity)
+  get prediction(): ReplayPrediction {
+    return predictReplay(this.#stopPoint, this.#log.steps, this.#history, this.#identity)
   }
 
   /** The step whose function is the current async context, if any. */
-  get current(): StepUnderWay | undefined {
+  get current(): ActiveStep | undefined {
     return this.#calls.current
   }
 
   /** Rejects a call inside a step. A replay skips completed steps, so it would never reach the nested call. */
-  #checkOutside(what: string, name = ''): void {
+  #assertNotInStep(what: string, name = ''): void {
     const step = this.#calls.current
     if (step === undefined) return
     const error = new CarillonError(
       'INVALID',
-      `Cannot start ${what}${name} inside step "${firstKey(step.key)}", because steps cannot be nested. Move the call before or after that step.`,
+      `Cannot start ${what}${name} inside step "${originalKeyOf(step.key)}", because steps cannot be nested. Move the call before or after that step.`,
     )
     throw Object.assign(error, { retryable: false })
   }
@@ -148,40 +157,50 @@ export class RunSteps {
   // --- Workflow methods
 
   step<T>(name: string, fn: StepFunction<T>, options?: StepOptions<T>): Promise<T> {
-    this.#checkOutside('step ', name)
+    this.#assertNotInStep('step ', name)
     checkStepName(name, 'name')
     if (typeof fn !== 'function') throw invalid('fn', fn, 'a function that executes the step')
-    const plan = planOf(options)
-    if (plan.always) this.#cleanUp?.cleansUp()
+    const plan = parseStepOptions(options)
+    if (plan.always) this.#cleanUp?.onAlwaysStep()
     return this.#inBranch('step', name, '', () => {
       this.#site.checkOverlap(name)
-      const asked = this.#ask('step', name, '', plan.was)
-      const { key, known } = asked
+      const lookup = this.#lookUp('step', name, '', plan.was)
+      const { key, known } = lookup
       return this.#tracked({ kind: 'step', key, known, added: plan.added }, () =>
-        this.#step(name, asked, fn, plan, options),
+        this.#step(name, lookup, fn, plan, options),
       )
     })
   }
 
   #step<T>(
     name: string,
-    asked: Asked,
+    lookup: StepLookup,
     fn: StepFunction<T>,
     plan: StepPlan,
     options?: StepOptions<T>,
   ): Promise<T> {
-    const { key, known } = asked
+    const { key, known } = lookup
     if (known !== undefined && known.state !== 'open') {
-      if (plan.undo !== undefined && known.state === 'done') this.#undo.add(known, plan.undo)
-      return this.#again(known)
+      if (plan.undo !== undefined && known.state === 'done') this.#compensations.add(known, plan.undo)
+      return this.#replayResult(known)
     }
     const limited = withLimits(plan, options)
-    const carryOut = (): Promise<T> => this.#calls.carryOut(key, fn, limited, known)
-    if (plan.always && this.isCleanUp && !this.#attempt.isAborted && this.#madeUndo?.hasBegun !== true)
-      return carryOut()
-    return this.#unlessHeld('step', name, asked, plan.added, () => {
-      const hindrance = this.#hindrance(name, known, 1, plan.added)
-      return hindrance ?? (this.#log.isOwed || this.#kept.isBehind ? this.#afterAll(carryOut) : carryOut())
+    const execute = (): Promise<T> => this.#calls.execute(key, fn, limited, known)
+    if (
+      plan.always &&
+      this.isCleanUp &&
+      !this.#attempt.isAborted &&
+      this.#lazyCompensations?.hasBegun !== true
+    )
+      return execute()
+    return this.#unlessHeld('step', name, lookup, plan.added, () => {
+      const blocked = this.#blockIfNeeded(name, known, 1, plan.added)
+      return (
+        blocked ??
+        (this.#log.hasUncommitted || this.#history.hasUndelivered
+          ? this.#startAfterCommit(execute)
+          : execute())
+      )
     })
   }
 
@@ -195,89 +214,99 @@ export class RunSteps {
 
   #anySleep(call: ParsedWait): Promise<void> {
     const within = this.#calls.current
-    if (within === undefined) return this.#verified(call, asked => this.#sleep(call, asked))
+    if (within === undefined) return this.#verified(call, lookup => this.#sleep(call, lookup))
     // A finished step is not invoked again, so its sleeps are numbered separately.
     this.#site.numbers.branch = ''
-    return this.#sleep(call, this.#ask('sleep', call.name, firstKey(within.key)))
+    return this.#sleep(call, this.#lookUp('sleep', call.name, originalKeyOf(within.key)))
   }
 
-  #sleep(call: ParsedWait, { key, known }: Asked): Promise<void> {
-    if (known !== undefined && known.state !== 'open') return this.#again(known)
+  #sleep(call: ParsedWait, { key, known }: StepLookup): Promise<void> {
+    if (known !== undefined && known.state !== 'open') return this.#replayResult(known)
     const at = this.#deadlineOf(call, known)
-    if (this.#host.isRehearsal && this.#kept.unasked().length > 0 && ++this.#passed < PASSED_MAX)
-      return this.#passOver()
-    const hindrance = this.#hindrance(call.name, known)
-    if (hindrance !== undefined) return hindrance
-    const entry: StepEntry = { ...STEP_ENTRY, kind: 'sleep', key, state: 'open', at }
+    if (
+      this.#host.isReplayCheck &&
+      this.#history.missingCalls().length > 0 &&
+      ++this.#skippedSleeps < SKIPPED_SLEEPS_MAX
+    )
+      return this.#skipSleep()
+    const blocked = this.#blockIfNeeded(call.name, known)
+    if (blocked !== undefined) return blocked
+    const entry: StepEntry = { ...STEP_ENTRY_DEFAULTS, kind: 'sleep', key, state: 'open', at }
     return this.#waits.until(entry, () => this.#log.settle(entry, 'done'))
   }
 
   /**
    * Skips a sleep in a replay check. It resolves after the recorded results, so it still loses any race against them.
    */
-  #passOver(): Promise<void> {
-    this.#attempt.began()
+  #skipSleep(): Promise<void> {
+    this.#attempt.beginWork()
     return new Promise(resolve =>
       this.#host.defer(() =>
-        this.#kept.afterLate(() => {
+        this.#history.afterQueuedResults(() => {
           resolve()
-          this.#attempt.ended()
+          this.#attempt.endWork()
         }),
       ),
     )
   }
 
   waitFor<T>(name: string, options?: WaitOptions): Promise<T> {
-    this.#checkOutside('the wait for ', name)
+    this.#assertNotInStep('the wait for ', name)
     const call = waitCall(name, options)
-    return this.#verified(call, asked => this.#wait<T>(call, asked))
+    return this.#verified(call, lookup => this.#wait<T>(call, lookup))
   }
 
-  #wait<T>(call: ParsedWait, asked: Asked): Promise<T> {
+  #wait<T>(call: ParsedWait, lookup: StepLookup): Promise<T> {
     const { name, was, added } = call
-    const { known } = asked
-    if (known !== undefined && known.state !== 'open') return this.#again(known)
+    const { known } = lookup
+    if (known !== undefined && known.state !== 'open') return this.#replayResult(known)
     const at = this.#deadlineOf(call, known)
     // The key must contain the current message name, because the key determines which message wakes the run.
-    const key = nameOfKey(asked.key) === name ? asked.key : (asked.ownKey ?? asked.key)
-    return this.#unlessHeld('wait', name, asked, added, () => {
+    const key = nameOfKey(lookup.key) === name ? lookup.key : (lookup.ownKey ?? lookup.key)
+    return this.#unlessHeld('wait', name, lookup, added, () => {
       // If the wait has a `name` option, `was` lists previous wait names instead of message names.
       const names = call.isNamed ? [name] : [...was, name]
       // If the message has already arrived, the wait reuses its share of the storage limit.
       const room = this.#log.firstMessage(names) === undefined ? 1 : 0
-      const hindrance = this.#hindrance(name, known, room, added)
-      if (hindrance !== undefined) return hindrance
+      const blocked = this.#blockIfNeeded(name, known, room, added)
+      if (blocked !== undefined) return blocked
       // The wait continues under a new key. Close the old entry, so that no later wait inherits its deadline.
       if (known !== undefined && known.key !== key) this.#log.settle(known, 'failed')
-      return this.#waits.forMessage<T>(names, { ...STEP_ENTRY, kind: 'wait', key, state: 'open', at })
+      return this.#waits.forMessage<T>(names, {
+        ...STEP_ENTRY_DEFAULTS,
+        kind: 'wait',
+        key,
+        state: 'open',
+        at,
+      })
     })
   }
 
   all(tasks: readonly TaskOptions[], options?: ChildrenOptions): Promise<unknown[]> {
-    this.#checkOutside('run.all()')
+    this.#assertNotInStep('run.all()')
     const plan = childrenPlan(tasks, options)
     this.#site.enter()
-    const call = keyOf('all', plan.name, this.#kept.count('all', plan.name))
+    const call = stepKeyOf('all', plan.name, this.#history.count('all', plan.name))
     const found = this.#children.groups.find(call, tasks, plan)
-    const { asked, groups } = found
-    this.#kept.askedAll(call, groups)
-    for (const { key } of groups) this.#log.asked('all', key)
-    this.#noteAsking()
+    const { requested, groups } = found
+    this.#history.markGroupsReplayed(call, groups)
+    for (const { key } of groups) this.#log.trackCall('all', key)
+    this.#recordCallTiming()
     const last = groups.toSorted((a, b) => a.order - b.order).at(-1)
     // The earliest group identifies the call even if another call was inserted before it.
     const [key = call] = groups
-      .map(each => firstKey(each.key))
-      .sort((a, b) => numbered(a)[1] - numbered(b)[1])
-    return this.#tracked({ kind: 'all', key, known: asked && last, added: plan.added }, () => {
-      if (asked !== undefined && last !== undefined && groups.every(({ state }) => state !== 'open'))
-        return this.#again(last, () => this.#children.groups.results(asked))
+      .map(each => originalKeyOf(each.key))
+      .sort((a, b) => parseStepKey(a)[1] - parseStepKey(b)[1])
+    return this.#tracked({ kind: 'all', key, known: requested && last, added: plan.added }, () => {
+      if (requested !== undefined && last !== undefined && groups.every(({ state }) => state !== 'open'))
+        return this.#replayResult(last, () => this.#children.groups.results(requested))
       const begin = (): Promise<unknown[]> =>
-        this.#hindrance(plan.name, asked && last, 1 + found.newCount, plan.added) ??
-        this.#children.wait(asked ?? this.#children.begin(found, tasks, plan))
-      if (this.#holds === undefined || plan.added || this.#isStopping) return begin()
-      return this.#holds.beforeTasks(
-        shownName({ key: call }),
-        () => this.#children.groups.replaced(found),
+        this.#blockIfNeeded(plan.name, requested && last, 1 + found.newCount, plan.added) ??
+        this.#children.wait(requested ?? this.#children.begin(found, tasks, plan))
+      if (this.#guard === undefined || plan.added || this.#isStopping) return begin()
+      return this.#guard.beforeTasks(
+        stepDisplayName({ key: call }),
+        () => this.#children.groups.countReplaced(found),
         begin,
       )
     })
@@ -289,52 +318,53 @@ export class RunSteps {
   #inBranch<T>(kind: StepKind, name: string, label: string, call: () => Promise<T>): Promise<T> {
     const site = this.#site
     site.enter()
-    if (this.#holds === undefined || !site.numbers.isAmbiguous(site.numbers.seriesOf(kind, name, label)))
+    if (this.#guard === undefined || !site.numbers.isAmbiguous(site.numbers.seriesOf(kind, name, label)))
       return call()
-    const { patienceMs } = this.#holds
-    const ms = Math.min(patienceMs, Math.ceil(this.#enteredAt + patienceMs - this.#host.now()))
+    const { branchWaitMs: patienceMs } = this.#guard
+    const ms = Math.min(patienceMs, Math.ceil(this.#invokedAt + patienceMs - this.#host.now()))
     if (ms <= 0) return call()
     const { stack } = site
-    this.#attempt.began()
+    this.#attempt.beginWork()
     return new Promise<void>(resolve => this.#host.setTimer(ms, resolve)).then(() => {
-      this.#host.defer(() => this.#attempt.ended())
+      this.#host.defer(() => this.#attempt.endWork())
       site.resume(stack)
       // This delay must not count as slow work, which would lengthen the next delay.
-      this.#waits.gave()
-      return this.hasEnded ? NOTHING : call()
+      this.#waits.onResultDelivered()
+      return this.hasEnded ? NEVER_SETTLES : call()
     })
   }
 
   /** Finds the entry of a sleep or wait, and skips entries whose calls were removed. */
-  #verified<T>(call: ParsedWait, start: (asked: Asked) => Promise<T>): Promise<T> {
+  #verified<T>(call: ParsedWait, start: (lookup: StepLookup) => Promise<T>): Promise<T> {
     const { kind, name, label, was, added } = call
     const identity = this.#identity
     // A named wait needs no verification, and a run that is being compensated is never blocked.
-    const holds = label !== '' || this.#isStopping ? undefined : this.#holds
+    const guard = label !== '' || this.#isStopping ? undefined : this.#guard
     return this.#inBranch(kind, name, label, () => {
-      const displaced = holds && identity.displaced(call)
-      if (holds && displaced) {
-        if (!holds.isAsItIs) return holds.doubt(displaced)
+      const displaced = guard && identity.displaced(call)
+      if (guard && displaced) {
+        if (!guard.ignoresStepChanges) return guard.holdAsAmbiguous(displaced)
         identity.reassign(displaced)
       }
       for (;;) {
-        const asked = this.#ask(kind, name, label, was)
-        const { key, known } = asked
-        const isSkipped = label === '' && this.#holds !== undefined && identity.isSkipped({ kind, key })
-        const verdict = isSkipped ? 'removed' : holds && known ? identity.verify(call, known) : 'same'
+        const lookup = this.#lookUp(kind, name, label, was)
+        const { key, known } = lookup
+        const isSkipped = label === '' && this.#guard !== undefined && identity.isSkipped({ kind, key })
+        const verdict = isSkipped ? 'removed' : guard && known ? identity.verify(call, known) : 'same'
         if (verdict === 'same') {
-          if (label === '') identity.accept(call, asked)
-          return this.#tracked({ kind, key, known, added }, () => start(asked))
+          if (label === '') identity.accept(call, lookup)
+          return this.#tracked({ kind, key, known, added }, () => start(lookup))
         }
-        if (verdict === 'doubtful' && holds && known && !holds.isAsItIs) return holds.doubt(known)
+        if (verdict === 'doubtful' && guard && known && !guard.ignoresStepChanges)
+          return guard.holdAsAmbiguous(known)
         identity.skip({ kind, key })
-        if (known !== undefined) this.#kept.skip(known)
+        if (known !== undefined) this.#history.skip(known)
       }
     })
   }
 
   #tracked<T>(call: TrackedCall, start: () => Promise<T>): Promise<T> {
-    if (this.#holds !== undefined) this.#identity.called(call)
+    if (this.#guard !== undefined) this.#identity.recordCall(call)
     return this.#order.track(call, start())
   }
 
@@ -343,71 +373,71 @@ export class RunSteps {
     return known?.at ?? (this.#isStopping ? 0 : deadlineOf(call, this.#host.now()))
   }
 
-  #ask(kind: StepKind, name: string, label?: string, was?: readonly string[]): Asked {
-    const asked = this.#kept.ask(kind, name, label, was)
+  #lookUp(kind: StepKind, name: string, label?: string, was?: readonly string[]): StepLookup {
+    const lookup = this.#history.lookUp(kind, name, label, was)
     const { steps } = this.#log
-    const { known } = asked
+    const { known } = lookup
     if (known !== undefined && noteOf(steps, droppedNote(known)) === true)
-      this.#log.take(noted(steps, droppedNote(known), undefined))
-    if (kind !== 'sleep') this.#log.asked(kind, asked.key)
-    this.#noteAsking()
-    return asked
+      this.#log.append(noteEntry(steps, droppedNote(known), undefined))
+    if (kind !== 'sleep') this.#log.trackCall(kind, lookup.key)
+    this.#recordCallTiming()
+    return lookup
   }
 
   /**
    * Records how long the handler works between calls. Later replays use this to decide how long to wait for parallel
    * branches.
    */
-  #noteAsking(): void {
-    this.#holds?.asked()
+  #recordCallTiming(): void {
+    this.#guard?.onCall()
     const now = this.#host.now()
-    if (now - this.#waits.gaveAt < SLOW_MS) return
+    if (now - this.#waits.lastResultAt < OUTSIDE_WORK_MS) return
     const { steps } = this.#log
-    const ms = Math.ceil(now - this.#enteredAt)
-    if (ms > 2 * (noteOf<number>(steps, NOTE.slow) ?? 0)) this.#log.take(noted(steps, NOTE.slow, ms))
+    const ms = Math.ceil(now - this.#invokedAt)
+    if (ms > 2 * (noteOf<number>(steps, NOTE.slow) ?? 0)) this.#log.append(noteEntry(steps, NOTE.slow, ms))
   }
 
   #unlessHeld<T>(
     kind: StepKind,
     name: string,
-    { isNew }: Asked,
+    { isNew }: StepLookup,
     added: boolean,
     begin: () => Promise<T>,
   ): Promise<T> {
-    const isFree = this.#holds === undefined || !isNew || added || this.#isStopping
-    return isFree ? begin() : this.#holds.beforeNew(kind, name, begin)
+    const isFree = this.#guard === undefined || !isNew || added || this.#isStopping
+    return isFree ? begin() : this.#guard.beforeNew(kind, name, begin)
   }
 
   /** True if the attempt is aborted or compensating, so that no ordinary step will start. */
   get #isStopping(): boolean {
-    return this.#attempt.isAborted || this.#log.steps.isUndone
+    return this.#attempt.isAborted || this.#log.steps.isCompensating
   }
 
   restart(payload: unknown): Promise<never> {
     const text = payload === undefined ? 'null' : (JSON.stringify(payload) as string | undefined)
     if (text === undefined || Buffer.byteLength(text) > RESULT_BYTES_MAX)
       throw invalid('payload', payload, `a JSON value of at most ${RESULT_BYTES_MAX} bytes`)
-    if (this.hasEnded) return NOTHING
-    if (this.#cleanUp !== undefined) return this.#cleanUp.refusal('')
+    if (this.hasEnded) return NEVER_SETTLES
+    if (this.#cleanUp !== undefined) return this.#cleanUp.cancellation('')
     this.#log.restart(Buffer.from(text))
-    this.#attempt.leave()
-    return NOTHING
+    this.#attempt.suspend()
+    return NEVER_SETTLES
   }
 
   /** Delivers a recorded result in its original order. */
-  #again<T>(entry: StepEntry, value: () => T = () => resultOf(entry)): Promise<T> {
-    if (this.hasEnded) return NOTHING
-    this.#attempt.began()
+  #replayResult<T>(entry: StepEntry, value: () => T = () => resultOf(entry)): Promise<T> {
+    if (this.hasEnded) return NEVER_SETTLES
+    this.#attempt.beginWork()
     return new Promise((resolve, reject) => {
-      this.#kept.give(entry, () => {
+      this.#history.deliver(entry, () => {
         try {
           resolve(value())
         } catch (error) {
-          reject(this.#log.given(entry, error as Error))
+          reject(this.#log.trackError(entry, error as Error))
         }
-        this.#cleanUp?.gave()
-        this.#waits.gave()
-        this.#attempt.ended()
+        this.#cleanUp?.onResultReplayed()
+        this.#waits.onResultDelivered()
+        this.#attempt.endWork()
       })
     })
   }
@@ -416,27 +446,27 @@ export class RunSteps {
    * Returns a substitute promise if the call must not start, and otherwise undefined. Throws if `room` more entries
    * would exceed the run's storage limit.
    */
-  #hindrance(
+  #blockIfNeeded(
     name: string,
     known: StepEntry | undefined,
     room = 1,
     added = false,
   ): Promise<never> | undefined {
-    if (this.#attempt.isAborted) return this.#attempt.refusal()
+    if (this.#attempt.isAborted) return this.#attempt.blockIfAborted()
     if (this.#cleanUp !== undefined)
-      return this.#madeUndo?.hasBegun === true ? NOTHING : this.#cleanUp.refusal(name)
-    if (this.#log.steps.isUndone) {
+      return this.#lazyCompensations?.hasBegun === true ? NEVER_SETTLES : this.#cleanUp.cancellation(name)
+    if (this.#log.steps.isCompensating) {
       // The handler was replayed only to register its compensation functions, so compensation can start now.
       this.#host.defer(() => this.undo())
-      return NOTHING
+      return NEVER_SETTLES
     }
-    if (this.#host.isRehearsal) {
-      if (this.#stop?.isNew !== true)
-        this.#stop = { name, isNew: known === undefined, added, sources: this.#site.captureSources() }
+    if (this.#host.isReplayCheck) {
+      if (this.#stopPoint?.isNew !== true)
+        this.#stopPoint = { name, isNew: known === undefined, added, sources: this.#site.captureSources() }
       return this.#waits.forever()
     }
-    this.#log.goOn()
-    if (known === undefined) this.#log.checkRoom(room, 0)
+    this.#log.markErrorsCaught()
+    if (known === undefined) this.#log.checkCapacity(room, 0)
     return undefined
   }
 
@@ -444,15 +474,16 @@ export class RunSteps {
    * Starts a step once every result that the handler has seen is committed. Otherwise, a later attempt could see other
    * results and take another path. Recorded results of parallel calls are delivered first.
    */
-  async #afterAll<T>(begin: () => Promise<T>): Promise<T> {
-    this.#attempt.began()
-    await (this.#log.isOwed ? this.#attempt.keep() : undefined)
-    if (this.#kept.isBehind) await new Promise<void>(resolve => this.#kept.afterLate(resolve))
+  async #startAfterCommit<T>(begin: () => Promise<T>): Promise<T> {
+    this.#attempt.beginWork()
+    await (this.#log.hasUncommitted ? this.#attempt.commit() : undefined)
+    if (this.#history.hasUndelivered)
+      await new Promise<void>(resolve => this.#history.afterQueuedResults(resolve))
     try {
-      return this.#attempt.refusal() ?? begin()
+      return this.#attempt.blockIfAborted() ?? begin()
     } finally {
       // Do not stay busy until the step finishes, because the handler may be suspended between the step's retries.
-      this.#attempt.ended()
+      this.#attempt.endWork()
     }
   }
 
@@ -470,43 +501,43 @@ export class RunSteps {
   }
 
   /** Handles an update from the engine: messages, child outcomes, fetched chunks and commit progress. */
-  news(bytes: Uint8Array): void {
-    const { committed, entries, fetched } = decodeNews(bytes)
-    if (fetched !== undefined) return this.#pieces?.came(fetched)
+  receiveUpdate(bytes: Uint8Array): void {
+    const { committed, entries, fetched } = decodeStepUpdate(bytes)
+    if (fetched !== undefined) return this.#lazyChunks?.receivePage(fetched)
     if (entries[0]?.kind === 'begin' && entries[0].key === NOTE.handOver)
       this.#waits.isHandOverRequested = true
-    this.#log.committed(committed)
-    if (entries.some(isInPieces)) return this.#fetched.take(entries, () => this.#waits.look())
+    this.#log.onCommitted(committed)
+    if (entries.some(isChunked)) return this.#chunks.take(entries, () => this.#waits.poll())
     for (const entry of entries) this.#log.steps.take(entry)
-    if (entries.length > 0) this.#waits.look()
+    if (entries.length > 0) this.#waits.poll()
   }
 
   /** Hands the run over if the handler has returned while one of its steps was postponed. */
-  leaveIfPostponed(): boolean {
-    return this.#waits.leaveIfPostponed()
+  suspendIfPostponed(): boolean {
+    return this.#waits.suspendIfPostponed()
   }
 
   /** Aborts the attempt, so that no further step starts. */
   abort(): void {
-    this.#attempt.abort(this.#pieces?.isWaiting === true)
+    this.#attempt.abort(this.#lazyChunks?.isWaiting === true)
   }
 
   /** Called when the handler returns. Sends the remaining entries, which are stored with the run's result. */
   complete(): void {
-    this.#log.goOn()
-    this.#log.sayRest()
+    this.#log.markErrorsCaught()
+    this.#log.flushIfNeeded()
     this.end()
   }
 
   /** Called when the handler throws. Calls back once no step is in flight. */
   whenFailed(done: () => void): void {
-    this.#log.stopGoingOn()
+    this.#log.markHandlerFailed()
     this.whenIdle(done)
   }
 
   /** Records the handler's failure, after its steps have settled. */
   fail(error: unknown): void {
-    this.#log.fails(error)
+    this.#log.recordHandlerFailure(error)
     this.end()
   }
 
@@ -520,40 +551,50 @@ export class RunSteps {
    * is nothing to compensate. Otherwise, the run ends when compensation finishes.
    */
   undo(error?: string): boolean {
-    const mayHave = this.#madeUndo !== undefined || this.#log.steps.isUndone
-    return mayHave && !this.#host.isRehearsal && this.#undo.begin(error)
+    const mayHave = this.#lazyCompensations !== undefined || this.#log.steps.isCompensating
+    return mayHave && !this.#host.isReplayCheck && this.#compensations.begin(error)
   }
 
   // --- Lazily created components, which most runs do not need
 
-  get #undo(): UndoSteps {
-    this.#madeUndo ??= new UndoSteps({ ...this.#parts, calls: this.#calls, cleanUp: this.#cleanUp })
-    return this.#madeUndo
+  get #compensations(): Compensations {
+    this.#lazyCompensations ??= new Compensations({
+      ...this.#parts,
+      calls: this.#calls,
+      cleanUp: this.#cleanUp,
+    })
+    return this.#lazyCompensations
   }
 
   get #identity(): WaitIdentity {
-    this.#madeIdentity ??= new WaitIdentity({
+    this.#lazyIdentity ??= new WaitIdentity({
       ...this.#parts,
       order: this.#order,
       isConstant: () => this.#site.isConstantSleep(),
       expression: () => this.#site.sleepExpression(),
     })
-    return this.#madeIdentity
+    return this.#lazyIdentity
   }
 
   get #children(): ChildWaits {
-    this.#madeChildren ??= new ChildWaits(this.#parts)
-    return this.#madeChildren
+    this.#lazyChildren ??= new ChildWaits(this.#parts)
+    return this.#lazyChildren
   }
 
-  get #fetched(): FetchedPieces {
-    this.#pieces ??= new FetchedPieces(this.#log, this.#attempt, missing =>
-      this.#holds?.hold(reasonOf('pieces', shownName(missing), [])),
+  get #chunks(): ChunkFetcher {
+    this.#lazyChunks ??= new ChunkFetcher(this.#log, this.#attempt, missing =>
+      this.#guard?.hold(createHoldReason('pieces', stepDisplayName(missing), [])),
     )
-    return this.#pieces
+    return this.#lazyChunks
   }
 
   get #parts() {
-    return { host: this.#host, attempt: this.#attempt, log: this.#log, kept: this.#kept, waits: this.#waits }
+    return {
+      host: this.#host,
+      attempt: this.#attempt,
+      log: this.#log,
+      history: this.#history,
+      waits: this.#waits,
+    }
   }
 }

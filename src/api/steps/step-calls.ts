@@ -3,27 +3,27 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { CarillonError } from '../../errors.ts'
 import { retryDelayMs } from '../../model/task/retry.ts'
-import { NO_BODY, type StepEntry, valueIn } from '../../model/task/steps/entries.ts'
-import { firstKey } from '../../model/task/steps/keys.ts'
+import { NO_BODY, parseEntryBody, type StepEntry } from '../../model/task/steps/entries.ts'
+import { originalKeyOf } from '../../model/task/steps/keys.ts'
 import type { Timer } from '../../ports/clock.ts'
-import { isRetryable, thrownError } from '../handlers/run-errors.ts'
+import { isRetryable, serializeThrown } from '../handlers/run-errors.ts'
 import type { StepLog, Writable } from './step-log.ts'
 import {
-  NOTHING,
-  PLAIN,
+  DEFAULT_STEP_PLAN,
+  NEVER_SETTLES,
   type StepContext,
   type StepPlan,
   type StepsAttempt,
   type StepsHost,
 } from './step-options.ts'
-import { bodyOf, errorBody, stepError } from './step-values.ts'
+import { encodeStepError, encodeStepResult, stepError } from './step-values.ts'
 import type { Waits } from './waits.ts'
 
 export type StepFunction<T> = (context: StepContext) => T | Promise<T>
 
 /** A step function that is currently executing. */
-export interface StepUnderWay {
-  readonly of: StepCalls
+export interface ActiveStep {
+  readonly owner: StepCalls
   readonly key: string
   /** The encoded tasks that the step has scheduled. They are stored together with its result. */
   followUps: Uint8Array[] | undefined
@@ -31,7 +31,7 @@ export interface StepUnderWay {
 }
 
 /** Tracks the step of the current async context, so that nested steps can be rejected. */
-const underWay = new AsyncLocalStorage<StepUnderWay>()
+const activeStep = new AsyncLocalStorage<ActiveStep>()
 
 interface StepCallsParts {
   readonly host: Pick<StepsHost, 'id' | 'signal' | 'now' | 'random' | 'setTimer'>
@@ -39,7 +39,7 @@ interface StepCallsParts {
   readonly log: StepLog
   readonly waits: Waits
   /** Registers the compensation function of a completed step. */
-  mayUndo(entry: StepEntry, undo: NonNullable<StepPlan['undo']>): void
+  addCompensation(entry: StepEntry, undo: NonNullable<StepPlan['undo']>): void
 }
 
 export class StepCalls {
@@ -50,133 +50,133 @@ export class StepCalls {
   }
 
   /** The step whose function is the current async context, or undefined outside of steps. */
-  get current(): StepUnderWay | undefined {
-    const step = underWay.getStore()
-    return step?.of === this && !step.hasEnded ? step : undefined
+  get current(): ActiveStep | undefined {
+    const step = activeStep.getStore()
+    return step?.owner === this && !step.hasEnded ? step : undefined
   }
 
-  #begin(key: string): StepUnderWay {
-    return { of: this, key, followUps: undefined, hasEnded: false }
+  #begin(key: string): ActiveStep {
+    return { owner: this, key, followUps: undefined, hasEnded: false }
   }
 
   /** Executes a step. `known` is its open entry, if an earlier invocation already tried the step. */
-  carryOut<T>(key: string, fn: StepFunction<T>, plan: StepPlan, known: StepEntry | undefined): Promise<T> {
-    const isPlain = plan === PLAIN && known === undefined && !this.#parts.waits.handsOver
-    return isPlain ? this.#once(key, fn) : this.#retried(key, fn, plan, known)
+  execute<T>(key: string, fn: StepFunction<T>, plan: StepPlan, known: StepEntry | undefined): Promise<T> {
+    const isPlain = plan === DEFAULT_STEP_PLAN && known === undefined && !this.#parts.waits.handsOver
+    return isPlain ? this.#executeOnce(key, fn) : this.#executeWithRetries(key, fn, plan, known)
   }
 
   // --- Fast path: one attempt without a timeout
 
-  #once<T>(key: string, fn: StepFunction<T>): Promise<T> {
+  #executeOnce<T>(key: string, fn: StepFunction<T>): Promise<T> {
     const { host, attempt } = this.#parts
-    if (attempt.hasEnded) return NOTHING
+    if (attempt.hasEnded) return NEVER_SETTLES
     const startedAt = host.now()
-    attempt.began()
+    attempt.beginWork()
     const step = this.#begin(key)
     let result: T | Promise<T>
     try {
-      result = underWay.run(step, fn, new Context(host, this.#nameOf(key), 1))
+      result = activeStep.run(step, fn, new LazyStepContext(host, this.#idempotencySuffix(key), 1))
     } catch (error) {
       step.hasEnded = true
-      return this.#failedOnce(key, error)
+      return this.#onFailure(key, error)
     }
-    if (!isThenable(result)) return this.#doneOnce(key, startedAt, result, step)
+    if (!isThenable(result)) return this.#onSuccess(key, startedAt, result, step)
     return Promise.resolve(result).then(
-      value => this.#doneOnce(key, startedAt, value, step),
+      value => this.#onSuccess(key, startedAt, value, step),
       (error: unknown) => {
         step.hasEnded = true
-        return this.#failedOnce(key, error)
+        return this.#onFailure(key, error)
       },
     )
   }
 
-  #doneOnce<T>(key: string, startedAt: number, value: T, step: StepUnderWay): Promise<T> {
+  #onSuccess<T>(key: string, startedAt: number, value: T, step: ActiveStep): Promise<T> {
     step.hasEnded = true
-    const turn = this.#parts.attempt.turns.ofResult()
-    if (turn === undefined) return this.#keepOnce(key, startedAt, value, step)
-    return turn.then(() => this.#keepOnce(key, startedAt, value, step))
+    const turn = this.#parts.attempt.turns.waitForResultTurn()
+    if (turn === undefined) return this.#commitResult(key, startedAt, value, step)
+    return turn.then(() => this.#commitResult(key, startedAt, value, step))
   }
 
-  #keepOnce<T>(key: string, startedAt: number, value: T, step: StepUnderWay): Promise<T> {
+  #commitResult<T>(key: string, startedAt: number, value: T, step: ActiveStep): Promise<T> {
     const { host, attempt, log } = this.#parts
-    if (attempt.hasEnded) return NOTHING
+    if (attempt.hasEnded) return NEVER_SETTLES
     try {
-      const body = bodyOf(value)
-      log.checkRoom(0, body.length)
+      const body = encodeStepResult(value)
+      log.checkCapacity(0, body.length)
       log.settleNew(entryOf(key, 1, host.now() - startedAt, false), 'done', body)
       // Return the JSON form that a replay would return, in which a Date is a string and NaN is null.
-      const given = isPlain(value) ? value : (valueIn(body) as T)
-      return attempt.keep(step.followUps).then(() => {
-        this.#gave()
+      const given = isPlain(value) ? value : (parseEntryBody(body) as T)
+      return attempt.commit(step.followUps).then(() => {
+        this.#onDelivered()
         return given
       })
     } catch (error) {
-      return this.#failedOnce(key, error)
+      return this.#onFailure(key, error)
     }
   }
 
-  async #failedOnce(key: string, error: unknown): Promise<never> {
+  async #onFailure(key: string, error: unknown): Promise<never> {
     const { attempt, log } = this.#parts
-    const turn = attempt.turns.ofOther()
+    const turn = attempt.turns.waitForTurn()
     if (turn !== undefined) await turn
-    if (attempt.hasEnded) return NOTHING
+    if (attempt.hasEnded) return NEVER_SETTLES
     const failed = log.fail(entryOf(key, 1, 0, false), stepError(error))
-    this.#gave()
+    this.#onDelivered()
     throw failed
   }
 
-  #gave(): void {
-    this.#parts.waits.gave()
-    this.#parts.attempt.ended()
+  #onDelivered(): void {
+    this.#parts.waits.onResultDelivered()
+    this.#parts.attempt.endWork()
   }
 
   // --- Steps with retries, a timeout or a compensation
 
-  async #retried<T>(
+  async #executeWithRetries<T>(
     key: string,
     fn: StepFunction<T>,
     { retry, timeoutMs, undo }: StepPlan,
     before: StepEntry | undefined,
   ): Promise<T> {
-    const { host, attempt, log, waits, mayUndo } = this.#parts
-    let again = before
+    const { host, attempt, log, waits, addCompensation } = this.#parts
+    let pending = before
     for (;;) {
-      const begunAt = again?.ms ?? 0
-      const tries = (again?.tries ?? 0) + 1
+      const begunAt = pending?.ms ?? 0
+      const tries = (pending?.tries ?? 0) + 1
       const attemptNumber = tries - begunAt
-      if (again !== undefined && attemptNumber > 1) await waits.until(again)
-      const refusal = attempt.hasEnded ? NOTHING : attempt.refusal()
-      if (refusal !== undefined) return refusal
-      if (waits.handsOver) return waits.postpone(again ?? { ...entryOf(key, 0, 0, false), at: host.now() })
+      if (pending !== undefined && attemptNumber > 1) await waits.until(pending)
+      const blocked = attempt.hasEnded ? NEVER_SETTLES : attempt.blockIfAborted()
+      if (blocked !== undefined) return blocked
+      if (waits.handsOver) return waits.postpone(pending ?? { ...entryOf(key, 0, 0, false), at: host.now() })
       const startedAt = host.now()
-      attempt.began()
+      attempt.beginWork()
       const step = this.#begin(key)
       try {
-        const body = bodyOf(await this.call(key, fn, attemptNumber, timeoutMs, step))
-        const turn = attempt.turns.ofResult()
+        const body = encodeStepResult(await this.call(key, fn, attemptNumber, timeoutMs, step))
+        const turn = attempt.turns.waitForResultTurn()
         if (turn !== undefined) await turn
-        if (attempt.hasEnded) return NOTHING
-        log.checkRoom(0, body.length)
+        if (attempt.hasEnded) return NEVER_SETTLES
+        log.checkCapacity(0, body.length)
         const entry = entryOf(key, attemptNumber, host.now() - startedAt, undo !== undefined)
-        const kept = log.settle(entry, 'done', body)
-        if (undo !== undefined) mayUndo(kept, undo)
-        await attempt.keep(step.followUps)
-        return valueIn(body) as T
+        const settled = log.settle(entry, 'done', body)
+        if (undo !== undefined) addCompensation(settled, undo)
+        await attempt.commit(step.followUps)
+        return parseEntryBody(body) as T
       } catch (error) {
         const isLast = attemptNumber >= retry.max || !isRetryable(error)
-        const turn = isLast ? attempt.turns.ofOther() : undefined
+        const turn = isLast ? attempt.turns.waitForTurn() : undefined
         if (turn !== undefined) await turn
-        if (attempt.hasEnded) return NOTHING
+        if (attempt.hasEnded) return NEVER_SETTLES
         const entry = entryOf(key, attemptNumber, 0, false)
         if (isLast) throw log.fail(entry, stepError(error))
         const at = host.now() + retryDelayMs(retry, attemptNumber - 1, () => host.random())
-        const failed = { ...entry, at, body: errorBody(thrownError(error)) }
-        log.tried(failed)
-        again = { ...failed, tries, ms: begunAt }
-        log.take(again)
-        log.say()
+        const failed = { ...entry, at, body: encodeStepError(serializeThrown(error)) }
+        log.reportFailedTries(failed)
+        pending = { ...failed, tries, ms: begunAt }
+        log.append(pending)
+        log.flush()
       } finally {
-        this.#gave()
+        this.#onDelivered()
       }
     }
   }
@@ -190,23 +190,23 @@ export class StepCalls {
     step = this.#begin(key),
   ): Promise<T> {
     const { host } = this.#parts
-    const name = this.#nameOf(key)
+    const name = this.#idempotencySuffix(key)
     const controller = timeoutMs === 0 ? undefined : new AbortController()
-    const context = new Context(host, name, tries, controller?.signal)
+    const context = new LazyStepContext(host, name, tries, controller?.signal)
     let timer: Timer | undefined
     try {
-      if (controller === undefined) return await underWay.run(step, fn, context)
-      const late = new Promise<never>((_, reject) => {
+      if (controller === undefined) return await activeStep.run(step, fn, context)
+      const timeout = new Promise<never>((_, reject) => {
         timer = host.setTimer(timeoutMs, () => {
           const error = new CarillonError(
             'TIMEOUT',
-            `Step "${firstKey(key)}" timed out after ${timeoutMs} ms.`,
+            `Step "${originalKeyOf(key)}" timed out after ${timeoutMs} ms.`,
           )
           controller.abort(error)
           reject(error)
         })
       })
-      return await Promise.race([underWay.run(step, fn, context), late])
+      return await Promise.race([activeStep.run(step, fn, context), timeout])
     } finally {
       step.hasEnded = true
       timer?.cancel()
@@ -214,14 +214,14 @@ export class StepCalls {
   }
 
   /** Returns the part of the step's idempotency key that follows the run ID. */
-  #nameOf(key: string): string {
+  #idempotencySuffix(key: string): string {
     const { generation } = this.#parts.log.steps
     return generation === 0 ? key : `${generation}/${key}`
   }
 }
 
 /** Computes the idempotency key and the signal only if the step reads them. */
-class Context implements StepContext {
+class LazyStepContext implements StepContext {
   readonly attempt: number
   readonly #host: Pick<StepsHost, 'id' | 'signal'>
   readonly #key: string
@@ -235,7 +235,7 @@ class Context implements StepContext {
   }
 
   get idempotencyKey(): string {
-    return `${this.#host.id}/${firstKey(this.#key)}`
+    return `${this.#host.id}/${originalKeyOf(this.#key)}`
   }
 
   get signal(): AbortSignal {

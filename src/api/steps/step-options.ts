@@ -7,14 +7,14 @@
 
 import type { FailedChild } from '../../model/task/definition.ts'
 import { checkStepName } from '../../model/task/options/invalid-input.ts'
-import { checkStepShape, retryOf, type TaskOptions } from '../../model/task/options/options.ts'
+import { checkStepShape, parseRetry, type TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import type { RetryPolicy } from '../../model/task/retry.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
 import type { Timer } from '../../ports/clock.ts'
-import { optionsOf } from '../call-options.ts'
-import type { Turns } from './turns.ts'
+import { checkedCallOptions } from '../call-options.ts'
+import type { OutcomeSequencer } from './turns.ts'
 
 export { checkStepName }
 
@@ -140,12 +140,12 @@ export interface ChildrenOptions extends Pick<SleepOptions, 'name'>, Pick<Deploy
   readonly detached?: boolean | undefined
 }
 
-export interface Change {
+export interface DeployHints {
   readonly was: readonly string[]
   readonly added: boolean
 }
 
-export interface StepPlan extends Change {
+export interface StepPlan extends DeployHints {
   readonly always: boolean
   readonly retry: RetryPolicy
   /** 0 means no timeout. */
@@ -154,9 +154,9 @@ export interface StepPlan extends Change {
 }
 
 const TIMEOUT_MS_MAX = 2_147_483_647
-const ONCE = retryOf(false, 'retry')
-export const PLAIN: StepPlan = {
-  retry: ONCE,
+const NO_RETRY = parseRetry(false, 'retry')
+export const DEFAULT_STEP_PLAN: StepPlan = {
+  retry: NO_RETRY,
   timeoutMs: 0,
   undo: undefined,
   always: false,
@@ -165,17 +165,17 @@ export const PLAIN: StepPlan = {
 }
 
 /** The options that also apply to a stored step. `withLimits` adds the others. */
-export function planOf<T>(options: StepOptions<T> | undefined): StepPlan {
-  if (options === undefined) return PLAIN
-  const checked = optionsOf(options, ['retry', 'timeout', 'undo', 'always', 'was', 'added'])
+export function parseStepOptions<T>(options: StepOptions<T> | undefined): StepPlan {
+  if (options === undefined) return DEFAULT_STEP_PLAN
+  const checked = checkedCallOptions(options, ['retry', 'timeout', 'undo', 'always', 'was', 'added'])
   const { undo, always } = checked
   if (undo !== undefined && typeof undo !== 'function') throw invalid('undo', undo, 'a function')
   return {
-    retry: ONCE,
+    retry: NO_RETRY,
     timeoutMs: 0,
     undo: undo as StepPlan['undo'],
     always: flagOf(always, 'always'),
-    ...changeOf(checked),
+    ...parseDeployHints(checked),
   }
 }
 
@@ -188,10 +188,10 @@ export function withLimits<T>(plan: StepPlan, options: StepOptions<T> | undefine
   const timeoutMs = timeout === undefined ? 0 : parseDuration(timeout, 'timeout')
   if (timeout !== undefined && (timeoutMs < 1 || timeoutMs > TIMEOUT_MS_MAX))
     throw invalid('timeout', timeout, 'a duration from 1 ms to 24 days')
-  return { ...plan, retry: retry === undefined ? ONCE : retryOf(retry, 'retry'), timeoutMs }
+  return { ...plan, retry: retry === undefined ? NO_RETRY : parseRetry(retry, 'retry'), timeoutMs }
 }
 
-export function changeOf({ was = [], added }: DeployOptions): Change {
+export function parseDeployHints({ was = [], added }: DeployOptions): DeployHints {
   const names = (Array.isArray(was) ? was : [was]).map(name => checkStepName(name, 'was'))
   return { was: names, added: flagOf(added, 'added') }
 }
@@ -209,13 +209,13 @@ export interface StepsHost {
   readonly signal: AbortSignal
   readonly handlerVersion: number
   /** A hash of the handler and the payload. Invocations with the same hash are expected to make the same calls. */
-  readonly askedBy: string
+  readonly fingerprint: string
   /** The handler's source code. */
   readonly source: string
   /** Identifies the handler's registration. It changes when the handler is replaced or the process restarts. */
   readonly edition: string
   /** True in a replay check, which replays recorded steps but starts nothing new. */
-  readonly isRehearsal: boolean
+  readonly isReplayCheck: boolean
   /** When the run was due, epoch ms. */
   readonly scheduledAt: number
   /** The latest progress of this invocation, as JSON. */
@@ -230,38 +230,38 @@ export interface StepsHost {
   defer(callback: () => void): void
   setTimer(ms: number, callback: () => void): Timer
   /** Sends an encoded step update to the engine. */
-  say(bytes: Uint8Array): void
+  sendSteps(bytes: Uint8Array): void
   /** Encodes a child task. `child` is its key in the parent run, and `again` is the failed child that it retries. */
   child(task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array
   /** Aborts `run.signal` during the cleanup of a cancelled run. The steps' signals are not aborted. */
   cancel(reason: Error): void
   /** Suspends the run and frees its worker slot. */
-  leave(): void
+  suspend(): void
   /** Fails the run permanently after compensation has finished. */
   failed(error: string): void
 }
 
 export interface StepsAttempt {
-  readonly turns: Turns
+  readonly turns: OutcomeSequencer
   /** True once this invocation has finished or been suspended. */
   readonly hasEnded: boolean
   /** True while a step is in flight or a result is about to be delivered. A busy handler is not suspended. */
   readonly isBusy: boolean
   /** Increments the count of operations that keep the attempt busy. */
-  began(): void
+  beginWork(): void
   /** Decrements the count of operations that keep the attempt busy. */
-  ended(): void
+  endWork(): void
   /** If the attempt was aborted, returns a promise that never settles, to use instead of starting a step. */
-  refusal(): Promise<never> | undefined
+  blockIfAborted(): Promise<never> | undefined
   /** Resolves once all buffered entries and these follow-up tasks are committed. */
-  keep(followUps?: readonly Uint8Array[]): Promise<void>
+  commit(followUps?: readonly Uint8Array[]): Promise<void>
   /** Calls back once no step is in flight. */
   whenIdle(done: () => void): void
   /** Ends this invocation. Further workflow calls have no effect. */
   end(): void
   /** Ends this invocation and frees the worker slot, so that the run can resume later. */
-  leave(): void
+  suspend(): void
 }
 
 /** Returned to a suspended handler, so that its code never continues. */
-export const NOTHING = new Promise<never>(() => undefined)
+export const NEVER_SETTLES = new Promise<never>(() => undefined)

@@ -1,32 +1,33 @@
 /** Serializes and deserializes the results and errors of workflow steps. */
 
 import { CarillonError, type ErrorCode } from '../../errors.ts'
-import { NO_BODY, STEP_BYTES_MAX, type StepEntry, valueIn } from '../../model/task/steps/entries.ts'
+import { NO_BODY, parseEntryBody, STEP_BYTES_MAX, type StepEntry } from '../../model/task/steps/entries.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
-import { handlerError, isRetryable, thrownError } from '../handlers/run-errors.ts'
+import { isRetryable, rebuildHandlerError, serializeThrown } from '../handlers/run-errors.ts'
 
 /** Throws a non-retryable INVALID error if the result cannot be stored, because repeating the step would not help. */
-export function bodyOf(value: unknown): Uint8Array {
+export function encodeStepResult(value: unknown): Uint8Array {
   if (value === undefined) return NO_BODY
   let text: string | undefined
   try {
     text = JSON.stringify(value)
   } catch (cause) {
-    throw notKept(
+    throw unstorableResultError(
       `cannot be stored as JSON: ${cause instanceof Error ? cause.message : String(cause)}`,
       cause,
     )
   }
-  if (text === undefined) throw notKept(`is a ${typeof value}, which cannot be stored. Return a JSON value.`)
+  if (text === undefined)
+    throw unstorableResultError(`is a ${typeof value}, which cannot be stored. Return a JSON value.`)
   const body = Buffer.from(text)
   if (body.length <= STEP_BYTES_MAX) return body
-  throw notKept(
+  throw unstorableResultError(
     `is ${body.length} bytes as JSON, which exceeds the limit of ${STEP_BYTES_MAX}. Store large data elsewhere and return a reference to it.`,
   )
 }
 
-function notKept(why: string, cause?: unknown): CarillonError {
+function unstorableResultError(why: string, cause?: unknown): CarillonError {
   const error = new CarillonError('INVALID', `The step completed, but its result ${why}`, {
     cause,
     field: 'result',
@@ -42,32 +43,32 @@ interface StepError extends WireError {
 }
 
 /** Maximum JSON length of the fields and causes that are stored with an error. */
-const MORE_MAX = 16 * 1024
+const ERROR_DETAILS_MAX = 16 * 1024
 const CAUSES_MAX = 4
 
-export function errorBody({ fields, cause, ...error }: StepError): Uint8Array {
+export function encodeStepError({ fields, cause, ...error }: StepError): Uint8Array {
   const text = errorText(error)
   const more = [{ fields, cause }, { cause }, { fields }].map(each => JSON.stringify(each))
-  const fits = more.find(each => each.length <= MORE_MAX) ?? '{}'
+  const fits = more.find(each => each.length <= ERROR_DETAILS_MAX) ?? '{}'
   return Buffer.from(fits === '{}' ? text : `${text.slice(0, -1)},${fits.slice(1)}`)
 }
 
-export function errorIn(body: Uint8Array): Error {
-  return rebuilt(body.length === 0 ? GIVEN_UP : (valueIn(body) as StepError))
+export function decodeStepError(body: Uint8Array): Error {
+  return rebuildError(body.length === 0 ? ABANDONED_ERROR : (parseEntryBody(body) as StepError))
 }
 
-const GIVEN_UP: WireError = {
+const ABANDONED_ERROR: WireError = {
   name: 'Error',
   message: 'The step or child task was abandoned before it finished.',
 }
 
-function rebuilt({ fields, cause, ...wire }: StepError): Error {
+function rebuildError({ fields, cause, ...wire }: StepError): Error {
   const { name, code, message, retryable } = wire
   const isOurs = name === 'CarillonError' && code !== undefined
-  const error = isOurs ? new CarillonError(code as ErrorCode, message, wire) : handlerError(wire)
+  const error = isOurs ? new CarillonError(code as ErrorCode, message, wire) : rebuildHandlerError(wire)
   if (isOurs && wire.stack !== undefined) error.stack = wire.stack
   if (cause !== undefined) {
-    const value = 'value' in cause ? cause.value : rebuilt(cause as StepError)
+    const value = 'value' in cause ? cause.value : rebuildError(cause as StepError)
     Object.defineProperty(error, 'cause', { value, configurable: true, writable: true })
   }
   return Object.assign(error, fields, retryable === false ? { retryable } : {})
@@ -75,13 +76,13 @@ function rebuilt({ fields, cause, ...wire }: StepError): Error {
 
 /** Returns an entry's stored result, or throws its stored error. */
 export function resultOf<T>({ state, body }: StepEntry): T {
-  if (state === 'failed') throw errorIn(body)
-  return valueIn(body) as T
+  if (state === 'failed') throw decodeStepError(body)
+  return parseEntryBody(body) as T
 }
 
 /** Converts any thrown value to its stored form. Never throws. */
 export function stepError(error: unknown, depth = 0): StepError {
-  const wire = thrownError(error)
+  const wire = serializeThrown(error)
   const more: { fields?: StepError['fields']; cause?: StepError['cause'] } = {}
   try {
     if (error instanceof Error) {

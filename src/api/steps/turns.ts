@@ -13,44 +13,44 @@
 
 import type { Clock } from '../../ports/clock.ts'
 
-type Go = () => void
+type Resume = () => void
 
-interface TurnsParts {
+interface OutcomeSequencerParts {
   readonly host: Pick<Clock, 'defer'>
   readonly attempt: { readonly isAborted: boolean; readonly hasEnded: boolean }
   readonly log: { readonly saved: Promise<void> | undefined }
 }
 
-export class Turns {
-  readonly #parts: TurnsParts
+export class OutcomeSequencer {
+  readonly #parts: OutcomeSequencerParts
   /** Outcomes waiting for the next round. Undefined while the queue is idle. */
-  #queued: { readonly results: Go[]; readonly others: Go[] } | undefined
+  #queued: { readonly results: Resume[]; readonly others: Resume[] } | undefined
   /** The remaining turns of this round, in reverse order. */
-  #round: Go[] = []
-  #onAbort: Go | undefined
+  #round: Resume[] = []
+  #onAbort: Resume | undefined
 
-  constructor(parts: TurnsParts) {
+  constructor(parts: OutcomeSequencerParts) {
     this.#parts = parts
   }
 
   /** Await this before recording a step result. Returns undefined if there is no need to wait. */
-  ofResult(): Promise<void> | undefined {
+  waitForResultTurn(): Promise<void> | undefined {
     const results = this.#queued?.results
-    return results && new Promise(go => results.push(go))
+    return results && new Promise(resume => results.push(resume))
   }
 
   /** Like `waitForResultTurn`, for sleeps, messages and errors, which are delivered without a commit. */
-  ofOther(): Promise<void> | undefined {
+  waitForTurn(): Promise<void> | undefined {
     if (this.#queued === undefined && this.#parts.log.saved === undefined) return undefined
-    return new Promise(go => {
-      if (this.#queued === undefined) void this.#letThrough(go)
-      else this.#queued.others.push(go)
+    return new Promise(resume => {
+      if (this.#queued === undefined) void this.#drain(resume)
+      else this.#queued.others.push(resume)
     })
   }
 
   /** Reserves the next turn of this round. Only the holder of the current turn may call this. */
   next(): Promise<void> {
-    return new Promise(go => this.#round.push(go))
+    return new Promise(resume => this.#round.push(resume))
   }
 
   /** Stops waiting for commits, which never arrive after an abort. */
@@ -58,12 +58,12 @@ export class Turns {
     this.#onAbort?.()
   }
 
-  async #letThrough(first: Go): Promise<void> {
-    const results: Go[] = []
+  async #drain(first: Resume): Promise<void> {
+    const results: Resume[] = []
     const others = [first]
     this.#queued = { results, others }
     while (results.length + others.length > 0) {
-      if (others.length > 0) await this.#afterSaved()
+      if (others.length > 0) await this.#afterLatestResult()
       this.#round = [...others.splice(0), ...results.splice(0)].reverse()
       while (this.#round.length > 0 && !this.#parts.attempt.hasEnded) {
         this.#round.pop()?.()
@@ -74,7 +74,7 @@ export class Turns {
   }
 
   /** Resolves after the latest step result has been delivered and its promise callbacks have run. */
-  async #afterSaved(): Promise<void> {
+  async #afterLatestResult(): Promise<void> {
     const { saved } = this.#parts.log
     if (saved !== undefined && !this.#parts.attempt.isAborted)
       await new Promise<void>(resolve => {

@@ -4,55 +4,61 @@
 
 import { utf8Of } from '../../lib/bytes.ts'
 import { sleep } from '../../lib/try-again.ts'
-import { NO_BODY, STEP_ENTRY, type StepEntry, valueIn } from '../../model/task/steps/entries.ts'
-import { NOTE, noted } from '../../model/task/steps/notes.ts'
+import {
+  NO_BODY,
+  parseEntryBody,
+  STEP_ENTRY_DEFAULTS,
+  type StepEntry,
+} from '../../model/task/steps/entries.ts'
+import { NOTE, noteEntry } from '../../model/task/steps/notes.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import { isRetryable } from '../handlers/run-errors.ts'
-import type { CleanUp } from './clean-up.ts'
-import type { KeptSteps } from './replayed-steps.ts'
+import type { CancellationCleanup } from './clean-up.ts'
+import type { StepHistory } from './replayed-steps.ts'
 import type { StepCalls } from './step-calls.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepPlan, StepsAttempt, StepsHost } from './step-options.ts'
-import { errorBody, stepError } from './step-values.ts'
+import { encodeStepError, stepError } from './step-values.ts'
 import type { Waits } from './waits.ts'
 
 type Undo = NonNullable<StepPlan['undo']>
 
-interface Done {
+interface CompletedStep {
   readonly key: string
   readonly order: number
   readonly undo: Undo
   readonly result: unknown
 }
 
-interface UndoParts {
+interface CompensationsParts {
   readonly host: Pick<StepsHost, 'now' | 'setTimer' | 'failed'>
   readonly attempt: StepsAttempt
   readonly log: StepLog
-  readonly kept: KeptSteps
+  readonly history: StepHistory
   readonly waits: Waits
   readonly calls: StepCalls
-  readonly cleanUp: CleanUp | undefined
+  readonly cleanUp: CancellationCleanup | undefined
 }
 
 const TRIES = 3
 const RETRY_MS = 1000
-const UNTOLD = 'the handler did not call this step when the workflow resumed, so its undo function is unknown'
+const UNREGISTERED_MESSAGE =
+  'the handler did not call this step when the workflow resumed, so its undo function is unknown'
 
-export class UndoSteps {
-  readonly #parts: UndoParts
-  readonly #done: Done[] = []
+export class Compensations {
+  readonly #parts: CompensationsParts
+  readonly #completed: CompletedStep[] = []
   hasBegun = false
 
-  constructor(parts: UndoParts) {
+  constructor(parts: CompensationsParts) {
     this.#parts = parts
   }
 
   /** Registers a step's compensation, unless it has already run. */
   add({ key, order, body }: StepEntry, undo: Undo): void {
     if (this.#parts.log.steps.get('undo', key) === undefined)
-      this.#done.push({ key, order, undo, result: valueIn(body) })
+      this.#completed.push({ key, order, undo, result: parseEntryBody(body) })
   }
 
   /**
@@ -63,41 +69,47 @@ export class UndoSteps {
     const { attempt, log, waits } = this.#parts
     if (this.hasBegun) return true
     const known = log.steps.get('failure', '')
-    const why = known !== undefined ? utf8Of(known.body) : this.#done.length > 0 ? error : undefined
+    const why = known !== undefined ? utf8Of(known.body) : this.#completed.length > 0 ? error : undefined
     if (why === undefined) return false
     this.hasBegun = true
     waits.clear()
-    attempt.whenIdle(() => void this.#undoAll(why))
+    attempt.whenIdle(() => void this.#compensateAll(why))
     return true
   }
 
   /** Runs all compensations, then fails the run with the original error and any compensation errors. */
-  async #undoAll(error: string): Promise<void> {
-    const { host, attempt, log, kept, waits, cleanUp } = this.#parts
+  async #compensateAll(error: string): Promise<void> {
+    const { host, attempt, log, history, waits, cleanUp } = this.#parts
     const { steps } = log
-    if (!steps.isUndone) {
-      log.keepErrors()
-      await this.#keep({ kind: 'failure', key: '' }, 'done', Buffer.from(error))
+    if (!steps.isCompensating) {
+      log.recordErrors()
+      await this.#commit({ kind: 'failure', key: '' }, 'done', Buffer.from(error))
     }
-    const untold = kept.leftOver
+    const unregistered = history.unreplayed
       .values()
       .filter(({ kind, key, undo }) => kind === 'step' && undo && steps.get('undo', key) === undefined)
-    if (cleanUp?.entersAgain(untold.length > 0) === true) return attempt.leave()
-    const hasAny = this.#done.length > 0 || [...steps.values()].some(({ kind }) => kind === 'undo')
+    if (cleanUp?.requestReplayIfNeeded(unregistered.length > 0) === true) return attempt.suspend()
+    const hasAny = this.#completed.length > 0 || [...steps.values()].some(({ kind }) => kind === 'undo')
     if (cleanUp === undefined && !hasAny) {
-      log.take(noted(steps, NOTE.notUndone, true))
-      log.say()
+      log.append(noteEntry(steps, NOTE.notUndone, true))
+      log.flush()
     } else {
-      const body = errorBody({ name: 'CarillonError', code: 'STEPS_CHANGED', message: UNTOLD })
-      for (const { key } of untold) await this.#keep({ kind: 'undo', key }, 'failed', body)
+      const body = encodeStepError({
+        name: 'CarillonError',
+        code: 'STEPS_CHANGED',
+        message: UNREGISTERED_MESSAGE,
+      })
+      for (const { key } of unregistered) await this.#commit({ kind: 'undo', key }, 'failed', body)
     }
-    const problems = untold.map(({ key }) => `step "${key}" could not be undone: ${UNTOLD}`)
-    for (const each of this.#done.sort((a, b) => b.order - a.order)) {
+    const problems = unregistered.map(
+      ({ key }) => `step "${key}" could not be undone: ${UNREGISTERED_MESSAGE}`,
+    )
+    for (const each of this.#completed.sort((a, b) => b.order - a.order)) {
       // Hand over only without compensation errors, which would be lost, and without an open wait, which would delay
       // the next process.
       const now = host.now()
-      if (waits.handsOver && problems.length === 0 && steps.wakeAt(now) <= now) return attempt.leave()
-      const problem = await this.#undoOne(each)
+      if (waits.handsOver && problems.length === 0 && steps.wakeAt(now) <= now) return attempt.suspend()
+      const problem = await this.#compensateStep(each)
       if (problem !== undefined) problems.push(`step "${each.key}" could not be undone: ${problem}`)
     }
     if (attempt.hasEnded) return
@@ -107,13 +119,13 @@ export class UndoSteps {
   }
 
   /** Runs one compensation with retries. Returns the error message if it fails. */
-  async #undoOne({ key, undo, result }: Done): Promise<string | undefined> {
+  async #compensateStep({ key, undo, result }: CompletedStep): Promise<string | undefined> {
     const { host, attempt, calls } = this.#parts
     for (let tries = 1; !attempt.hasEnded; tries++) {
       const entry = { kind: 'undo', key, tries } as const
       try {
         await calls.call(`undo ${key}`, context => undo(result as never, context), tries, 0)
-        await this.#keep(entry, 'done', NO_BODY)
+        await this.#commit(entry, 'done', NO_BODY)
         return undefined
       } catch (error) {
         if (tries < TRIES && isRetryable(error)) {
@@ -121,7 +133,7 @@ export class UndoSteps {
           continue
         }
         const wire = stepError(error)
-        await this.#keep(entry, 'failed', errorBody(wire))
+        await this.#commit(entry, 'failed', encodeStepError(wire))
         return wire.message
       }
     }
@@ -129,8 +141,8 @@ export class UndoSteps {
   }
 
   /** Records an entry and resolves once it is committed. */
-  #keep(entry: Pick<StepEntry, 'kind' | 'key'>, state: 'done' | 'failed', body: Uint8Array): Promise<void> {
-    this.#parts.log.settle({ ...STEP_ENTRY, state: 'open', ...entry }, state, body)
-    return this.#parts.attempt.keep()
+  #commit(entry: Pick<StepEntry, 'kind' | 'key'>, state: 'done' | 'failed', body: Uint8Array): Promise<void> {
+    this.#parts.log.settle({ ...STEP_ENTRY_DEFAULTS, state: 'open', ...entry }, state, body)
+    return this.#parts.attempt.commit()
   }
 }

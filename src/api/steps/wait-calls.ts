@@ -6,8 +6,8 @@
 import { invalid } from '../../model/task/options/schema.ts'
 import { type Duration, parseDuration } from '../../model/task/schedule/duration.ts'
 import { type Instant, readInstant } from '../../model/task/schedule/instant.ts'
-import { optionsOf } from '../call-options.ts'
-import { changeOf, checkStepName, type SleepOptions, type WaitOptions } from './step-options.ts'
+import { checkedCallOptions } from '../call-options.ts'
+import { checkStepName, parseDeployHints, type SleepOptions, type WaitOptions } from './step-options.ts'
 import type { WaitCall } from './wait-identity.ts'
 
 export interface ParsedWait extends WaitCall {
@@ -29,7 +29,7 @@ export function sleepUntilCall(time: Instant, options?: SleepOptions): ParsedWai
 }
 
 export function waitCall(name: string, options?: WaitOptions): ParsedWait {
-  const checked = optionsOf(options, ['timeout', 'deadline', 'name', 'was', 'added'])
+  const checked = checkedCallOptions(options, ['timeout', 'deadline', 'name', 'was', 'added'])
   const { timeout, deadline, name: label } = checked
   if (timeout !== undefined && deadline !== undefined)
     throw invalid('deadline', deadline, 'either timeout or deadline, not both')
@@ -44,7 +44,7 @@ export function waitCall(name: string, options?: WaitOptions): ParsedWait {
     name: checkStepName(name, 'name'),
     label: label ? checkStepName(label, 'options.name') : '',
     isNamed: label !== undefined,
-    ...changeOf(checked),
+    ...parseDeployHints(checked),
     ...end,
   }
 }
@@ -57,14 +57,14 @@ export function deadlineOf({ form, length, error }: ParsedWait, now: number): nu
 }
 
 function sleepOf(end: End, options: SleepOptions | undefined): ParsedWait {
-  const checked = optionsOf(options, ['name', 'was'])
+  const checked = checkedCallOptions(options, ['name', 'was'])
   const { name = 'sleep' } = checked
   return {
     kind: 'sleep',
     name: checkStepName(name, 'name'),
     label: '',
     isNamed: name !== 'sleep',
-    ...changeOf(checked),
+    ...parseDeployHints(checked),
     ...end,
   }
 }

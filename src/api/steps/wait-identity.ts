@@ -8,10 +8,10 @@
  */
 
 import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
-import { firstKey, keyOf, numbered, shownName } from '../../model/task/steps/keys.ts'
-import { NOTE, noted, noteOf, originNote, skippedNote } from '../../model/task/steps/notes.ts'
+import { originalKeyOf, parseStepKey, stepDisplayName, stepKeyOf } from '../../model/task/steps/keys.ts'
+import { NOTE, noteEntry, noteOf, originNote, skippedNote } from '../../model/task/steps/notes.ts'
 import type { CallOrder, ReceivedCall, TrackedCall } from './call-order.ts'
-import type { Asked, KeptSteps } from './replayed-steps.ts'
+import type { StepHistory, StepLookup } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepsHost } from './step-options.ts'
 
@@ -39,7 +39,7 @@ type Origin = readonly [length: number, predecessor: string, certainty: number, 
 interface WaitIdentityParts {
   readonly host: Pick<StepsHost, 'now' | 'scheduledAt'>
   readonly log: StepLog
-  readonly kept: KeptSteps
+  readonly history: StepHistory
   readonly order: CallOrder
   /** The source shows that the duration of the current sleep is a constant. Slow. */
   isConstant(): boolean
@@ -53,7 +53,7 @@ const VERIFIED_MAX = 200
 const TOLERANCE_MS = 5000
 /** A step that started later than this after a wait ended may have been inserted by a deploy, ms. */
 const SUCCESSOR_MS = 1000
-const FAILED = '!'
+const FAILED_PREFIX = '!'
 
 export class WaitIdentity {
   readonly #parts: WaitIdentityParts
@@ -73,24 +73,24 @@ export class WaitIdentity {
 
   constructor(parts: WaitIdentityParts) {
     this.#parts = parts
-    for (const [index, entry] of parts.kept.results.entries()) {
+    for (const [index, entry] of parts.history.results.entries()) {
       this.#indexes.set(entry.order, index)
       if (entry.kind === 'sleep' || entry.kind === 'wait') this.#pending.add(entryId(entry))
     }
   }
 
   /** Registers any call. Results from the first inserted or repeated call on are no longer stored in the order of the code. */
-  called(call: TrackedCall): void {
+  recordCall(call: TrackedCall): void {
     const { log } = this.#parts
     if (this.#pending.size === 0) return
     this.#pending.delete(entryId(call))
     if (this.#pending.size > 0 && !isInOrder(call) && noteOf(log.steps, NOTE.reordered) === undefined)
-      log.take(noted(log.steps, NOTE.reordered, log.steps.nextOrder))
+      log.append(noteEntry(log.steps, NOTE.reordered, log.steps.nextOrder))
   }
 
   received(received: ReceivedCall): void {
     if (this.#count >= VERIFIED_MAX) return
-    const { log, kept, order } = this.#parts
+    const { log, history, order } = this.#parts
     const { call } = received
     const id = resultId(received)
     this.#receivedAt.set(id, order.resultCount)
@@ -98,8 +98,8 @@ export class WaitIdentity {
     if (this.#pending.size === 0 || call.known === undefined || !isInOrder(call)) return
     const reordered = noteOf<number>(log.steps, NOTE.reordered) ?? Number.POSITIVE_INFINITY
     if ((call.known.order || log.steps.nextOrder) >= reordered) return
-    const index = this.#indexes.get(call.known.order) ?? kept.results.length
-    const between = kept.results.slice(this.#lastIndex + 1, index).map(entryId)
+    const index = this.#indexes.get(call.known.order) ?? history.results.length
+    const between = history.results.slice(this.#lastIndex + 1, index).map(entryId)
     if (between.every(each => this.#pending.has(each)))
       for (const each of between) this.#bypassed.set(each, call.known)
     this.#lastIndex = Math.max(this.#lastIndex, index)
@@ -122,7 +122,7 @@ export class WaitIdentity {
     if (call.isNamed) return isBypassed && differs && isDeterministic ? 'doubtful' : 'same'
     if (differs && ((isDeterministic && (call.form !== 'number' || isBypassed)) || isConstant())) {
       // The entry belongs to a `catch` block whose error did not recur.
-      const wasInCatch = predecessor.startsWith(FAILED) && this.#receivedAt.has(predecessor.slice(1))
+      const wasInCatch = predecessor.startsWith(FAILED_PREFIX) && this.#receivedAt.has(predecessor.slice(1))
       const isGone = isOpen ? isLater : call.kind === 'sleep' && (isBypassed || wasInCatch)
       return isGone ? 'removed' : 'doubtful'
     }
@@ -144,7 +144,7 @@ export class WaitIdentity {
       if (isOpen) return 'doubtful'
     }
     if (successor === undefined || !order.isDeterministic) return 'same'
-    const isRepeated = firstKey(successor.key) !== successor.key
+    const isRepeated = originalKeyOf(successor.key) !== successor.key
     const startedLate = successor.at - successor.ms - entry.at > SUCCESSOR_MS
     return successor.kind === 'step' && (isRepeated || startedLate) ? 'same' : 'doubtful'
   }
@@ -164,7 +164,7 @@ export class WaitIdentity {
   }
 
   /** Matches the call to this entry. For a new entry, stores the evidence that later replays verify. */
-  accept(call: WaitCall, { key, known }: Asked): void {
+  accept(call: WaitCall, { key, known }: StepLookup): void {
     const { log, order } = this.#parts
     if (this.#count++ >= VERIFIED_MAX) return this.#inexact.clear()
     this.#inexact.delete(seriesId(call))
@@ -174,7 +174,8 @@ export class WaitIdentity {
       Number(order.isDirect) + Number(order.isDeterministic),
       known === undefined && call.kind === 'sleep' && !call.isNamed ? this.#parts.expression() : '',
     ]
-    if (known === undefined) return log.take(noted(log.steps, originNote({ kind: call.kind, key }), own))
+    if (known === undefined)
+      return log.append(noteEntry(log.steps, originNote({ kind: call.kind, key }), own))
     const origin = call.isNamed || call.was.length > 0 ? undefined : this.#originOf(known)
     if (origin !== undefined && (origin[0] !== call.length || this.#hasMoved(origin[1])))
       this.#inexact.set(seriesId(call), { entry: known, taker: own })
@@ -184,7 +185,7 @@ export class WaitIdentity {
   reassign(displaced: StepEntry): void {
     const { log } = this.#parts
     for (const { entry, taker } of this.#inexact.values())
-      if (entry === displaced) log.take(noted(log.steps, originNote(entry), taker))
+      if (entry === displaced) log.append(noteEntry(log.steps, originNote(entry), taker))
   }
 
   isSkipped(entry: Pick<StepEntry, 'kind' | 'key'>): boolean {
@@ -195,26 +196,28 @@ export class WaitIdentity {
   skip(entry: Pick<StepEntry, 'kind' | 'key'>): void {
     const { log } = this.#parts
     this.#pending.delete(entryId(entry))
-    if (!this.isSkipped(entry)) log.take(noted(log.steps, skippedNote(entry), true))
+    if (!this.isSkipped(entry)) log.append(noteEntry(log.steps, skippedNote(entry), true))
   }
 
   /** Predicts whether a later call would hold the run. `next` describes the call at which the replay check has stopped. */
-  wouldDoubt(call: WaitCall, entry: StepEntry, next: 'stored' | 'new' | 'added'): boolean {
-    const { order, kept } = this.#parts
+  wouldBeAmbiguous(call: WaitCall, entry: StepEntry, next: 'stored' | 'new' | 'added'): boolean {
+    const { order, history } = this.#parts
     if (this.#count >= VERIFIED_MAX || !order.isDeterministic || this.isSkipped(entry)) return false
     if (call.kind === 'sleep' && this.#differs(call, entry)) return false
     // Stopping the check has superseded the open entries, but they still have no order.
     if (entry.order === 0)
       return (
-        call.kind === 'sleep' && next === 'new' && this.#receivedAt.has(this.#originOf(entry)?.[1] ?? FAILED)
+        call.kind === 'sleep' &&
+        next === 'new' &&
+        this.#receivedAt.has(this.#originOf(entry)?.[1] ?? FAILED_PREFIX)
       )
-    const isNext = kept.results[this.#lastIndex + 1]?.order === entry.order
+    const isNext = history.results[this.#lastIndex + 1]?.order === entry.order
     return (
       this.#bypassed.has(entryId(entry)) ||
       (isNext &&
         next === 'stored' &&
         noteOf(this.#parts.log.steps, NOTE.reordered) === undefined &&
-        kept.results.at(-1)?.order === entry.order)
+        history.results.at(-1)?.order === entry.order)
     )
   }
 
@@ -242,7 +245,7 @@ export class WaitIdentity {
       if (length > entry.at + TOLERANCE_MS && this.#isRewritten(entry)) return true
       return wasDuration && length > entry.at + TOLERANCE_MS && order.isDeterministic && certainty === 2
     }
-    const next = this.#originOf({ kind, key: keyOf(kind, name, numbered(entry.key)[1] + 1) })
+    const next = this.#originOf({ kind, key: stepKeyOf(kind, name, parseStepKey(entry.key)[1] + 1) })
     return next?.[0] === length && (form === 'time' || isConstant() || this.#isRewritten(entry))
   }
 
@@ -269,7 +272,7 @@ export class WaitIdentity {
 /** The call was made in an earlier invocation, and is not being repeated. */
 function isInOrder({ kind, key, known }: TrackedCall): boolean {
   if (known === undefined) return false
-  return known.state !== 'open' || kind === 'all' || (known.tries === 0 && firstKey(key) === key)
+  return known.state !== 'open' || kind === 'all' || (known.tries === 0 && originalKeyOf(key) === key)
 }
 
 function entryId({ kind, key }: { readonly kind: StepKind; readonly key: string }): string {
@@ -278,11 +281,11 @@ function entryId({ kind, key }: { readonly kind: StepKind; readonly key: string 
 
 /** Unlike the key, this id stays the same when a call is repeated. */
 function callId(call: Pick<StepEntry, 'kind' | 'key'>): string {
-  return `${call.kind} ${shownName(call)}`
+  return `${call.kind} ${stepDisplayName(call)}`
 }
 
 function resultId(received: ReceivedCall | undefined): string {
-  return received === undefined ? '' : `${received.hasFailed ? FAILED : ''}${callId(received.call)}`
+  return received === undefined ? '' : `${received.hasFailed ? FAILED_PREFIX : ''}${callId(received.call)}`
 }
 
 function seriesId({ kind, name }: WaitCall): string {

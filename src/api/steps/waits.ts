@@ -4,32 +4,38 @@
  */
 
 import { progressNote } from '../../model/task/steps/continuation.ts'
-import { ASKED, NO_BODY, STEP_ENTRY, type StepEntry, valueIn } from '../../model/task/steps/entries.ts'
+import {
+  CALL_KINDS,
+  NO_BODY,
+  parseEntryBody,
+  STEP_ENTRY_DEFAULTS,
+  type StepEntry,
+} from '../../model/task/steps/entries.ts'
 import { isCleanUp, NOTE } from '../../model/task/steps/notes.ts'
 import type { Timer } from '../../ports/clock.ts'
 import { pausedGroup } from './child-groups.ts'
-import type { KeptSteps } from './replayed-steps.ts'
+import type { StepHistory } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
-import { NOTHING, type StepsAttempt, type StepsHost } from './step-options.ts'
+import { NEVER_SETTLES, type StepsAttempt, type StepsHost } from './step-options.ts'
 import { timeoutError } from './step-values.ts'
 
 /**
  * Waits up to this long do not suspend the run. A higher value occupies worker slots, and a lower value causes more
  * replays.
  */
-const STAY_MS = 1000
+const SHORT_WAIT_MS = 1000
 /**
  * After a result, how long a handler may work outside of steps before a parallel wait suspends the run. A higher value
  * occupies worker slots, and a lower value interrupts slow work between steps.
  */
-const WORK_MS = 60_000
+const OUTSIDE_WORK_MS = 60_000
 /** Replaces OUTSIDE_WORK_MS while the run is being handed over. A higher value delays the node's shutdown. */
 const HAND_OVER_WORK_MS = 250
 /**
  * A run with this many entries lingers for SHORT_WAIT_MS when it awaits messages or children. Each resumption replays
  * all entries, so a stream of messages would otherwise take quadratic time.
  */
-const LARGE_ENTRIES = 256
+const LARGE_RUN_ENTRIES = 256
 /** The maximum delay that setTimeout supports. */
 const TIMER_MS_MAX = 2_147_483_647
 const NEVER = Number.POSITIVE_INFINITY
@@ -37,7 +43,7 @@ const NEVER = Number.POSITIVE_INFINITY
 interface Wait {
   readonly entry: StepEntry
   /** Settles the wait and returns true if its condition is met. */
-  readonly look: () => boolean
+  readonly poll: () => boolean
   /** Returns the entries that wake the suspended run, if they differ from `entry`. */
   readonly entries: (() => readonly StepEntry[]) | undefined
 }
@@ -46,22 +52,22 @@ interface WaitsParts {
   readonly host: Pick<StepsHost, 'now' | 'defer' | 'setTimer' | 'handsOver' | 'progress'>
   readonly attempt: StepsAttempt
   readonly log: StepLog
-  readonly kept: KeptSteps
+  readonly history: StepHistory
 }
 
 export class Waits {
   readonly #parts: WaitsParts
   readonly #waits = new Set<Wait>()
   #timer: Timer | undefined
-  #mayLeave = false
-  #willLook = false
+  #isSuspendScheduled = false
+  #isPollScheduled = false
   /** True while a poll is queued behind earlier outcomes. */
   #isQueued = false
   /** True if the handler received a result and has not started a wait since, so it may be working outside of steps. */
-  #mayWork = false
+  #mayBeWorking = false
   #workTimer: Timer | undefined
   /** When the handler last received a result, in epoch ms. */
-  gaveAt: number
+  lastResultAt: number
   /** True if the task's owner is closing and has requested a handover. */
   isHandOverRequested = false
   /** True if a step or a sleep was postponed for the process that takes over the run. */
@@ -69,7 +75,7 @@ export class Waits {
 
   constructor(parts: WaitsParts) {
     this.#parts = parts
-    this.gaveAt = parts.host.now()
+    this.lastResultAt = parts.host.now()
   }
 
   /** No further step may start in this invocation. The clean-up of a cancelled run is exempt, because it has its own time limit. */
@@ -88,30 +94,30 @@ export class Waits {
       () => false,
       () => [step],
     )
-    return NOTHING
+    return NEVER_SETTLES
   }
 
   /** Suspends the run if the handler has returned without awaiting a postponed step. */
-  leaveIfPostponed(): boolean {
+  suspendIfPostponed(): boolean {
     const isPending = this.#hasPostponed && [...this.#waits].some(({ entry }) => entry.kind === 'step')
-    if (isPending) this.#leave()
+    if (isPending) this.#suspend()
     return isPending
   }
 
   /** Resolves at `entry.at`. A long wait may suspend the run, and then resolves in a later invocation. */
   until(entry: StepEntry, ended?: () => void): Promise<void> {
-    const { host, attempt, kept } = this.#parts
+    const { host, attempt, history } = this.#parts
     const leftMs = entry.at - host.now()
     return new Promise(resolve => {
       const end = (): void => {
-        kept.wentOn()
+        history.markResumed()
         ended?.()
         resolve()
-        this.gave()
+        this.onResultDelivered()
       }
       const isPostponed = leftMs > 0 && this.handsOver
       if (isPostponed) this.#hasPostponed = true
-      if (leftMs > STAY_MS || isPostponed) {
+      if (leftMs > SHORT_WAIT_MS || isPostponed) {
         this.add(entry, () => {
           if (host.now() < entry.at) return false
           end()
@@ -119,15 +125,15 @@ export class Waits {
         })
         return
       }
-      attempt.began()
+      attempt.beginWork()
       const due = async (): Promise<void> => {
-        const turn = attempt.turns.ofOther()
+        const turn = attempt.turns.waitForTurn()
         if (turn !== undefined) await turn
         if (!attempt.hasEnded) end()
         // Stay busy until the continuation has run, so that a step's retry cannot start concurrently with compensation.
-        queueMicrotask(() => attempt.ended())
+        queueMicrotask(() => attempt.endWork())
       }
-      host.setTimer(Math.max(0, Math.ceil(leftMs)), () => kept.afterLate(() => void due()))
+      host.setTimer(Math.max(0, Math.ceil(leftMs)), () => history.afterQueuedResults(() => void due()))
     })
   }
 
@@ -142,7 +148,7 @@ export class Waits {
         const message = log.firstMessage(names)
         if (message !== undefined) {
           log.receive(entry, message)
-          resolve(valueIn(message.body) as T)
+          resolve(parseEntryBody(message.body) as T)
         } else if (host.now() >= entry.at)
           reject(log.fail(entry, timeoutError(`Timed out waiting for message "${names.at(-1)}".`)))
         else return false
@@ -152,56 +158,56 @@ export class Waits {
   }
 
   /** Registers a wait. `poll` is called after updates and at `entry.at`, and returns true once the wait has settled. */
-  add(entry: StepEntry, look: () => boolean, entries?: () => readonly StepEntry[]): void {
-    this.#waits.add({ entry, look, entries })
-    this.gave(false)
+  add(entry: StepEntry, poll: () => boolean, entries?: () => readonly StepEntry[]): void {
+    this.#waits.add({ entry, poll, entries })
+    this.onResultDelivered(false)
     // Poll later, so that recorded results are delivered before new ones.
-    this.#lookLater()
+    this.#schedulePoll()
   }
 
   /** Called when the handler receives a result or an error. */
-  gave(mayWork = true): void {
-    this.#mayWork = mayWork
-    if (mayWork) this.gaveAt = this.#parts.host.now()
+  onResultDelivered(mayWork = true): void {
+    this.#mayBeWorking = mayWork
+    if (mayWork) this.lastResultAt = this.#parts.host.now()
     this.#workTimer?.cancel()
     this.#workTimer = undefined
   }
 
   /** Checks whether any pending wait can settle. */
-  look(): void {
+  poll(): void {
     // The handler may have received a result in this turn. A wait that ended now could overtake that result in a race.
-    if (this.#willLook) return
-    const { attempt, kept } = this.#parts
-    kept.afterLate(() => {
+    if (this.#isPollScheduled) return
+    const { attempt, history } = this.#parts
+    history.afterQueuedResults(() => {
       if (this.#waits.size === 0 || this.#isQueued) return
-      const turn = attempt.turns.ofOther()
-      if (turn !== undefined) void this.#lookAt(turn)
-      else if (this.#look()) this.#lookLater()
+      const turn = attempt.turns.waitForTurn()
+      if (turn !== undefined) void this.#pollAfter(turn)
+      else if (this.#settleFirstReady()) this.#schedulePoll()
     })
   }
 
-  async #lookAt(turn: Promise<void>): Promise<void> {
+  async #pollAfter(turn: Promise<void>): Promise<void> {
     const { attempt } = this.#parts
     this.#isQueued = true
-    attempt.began()
+    attempt.beginWork()
     await turn
     this.#isQueued = false
     // Go idle before polling, so that a handler that has finished in the meantime does not consume a message.
-    attempt.ended()
-    if (this.#look()) void this.#lookAt(attempt.turns.next())
+    attempt.endWork()
+    if (this.#settleFirstReady()) void this.#pollAfter(attempt.turns.next())
   }
 
   /**
    * Settles the first ready wait. Returns true if other waits remain, which must be polled in a later turn to match
    * replay.
    */
-  #look(): boolean {
-    const { host, attempt, kept } = this.#parts
+  #settleFirstReady(): boolean {
+    const { host, attempt, history } = this.#parts
     if (attempt.hasEnded) return false
     for (const wait of this.#waits) {
-      if (!wait.look()) continue
-      kept.wentOn()
-      this.gave()
+      if (!wait.poll()) continue
+      history.markResumed()
+      this.onResultDelivered()
       this.#waits.delete(wait)
       if (this.#waits.size === 0) break
       return true
@@ -212,90 +218,90 @@ export class Waits {
     for (const { entry } of this.#waits) if (entry.at < next) next = entry.at
     if (next === NEVER) return false
     const ms = Math.min(TIMER_MS_MAX, Math.max(0, Math.ceil(next - host.now())))
-    this.#timer = host.setTimer(ms, () => this.look())
+    this.#timer = host.setTimer(ms, () => this.poll())
     return false
   }
 
   /** Schedules a single poll for all waits added in this event-loop turn. */
-  #lookLater(): void {
+  #schedulePoll(): void {
     const { host, attempt } = this.#parts
-    if (this.#willLook) return
-    this.#willLook = true
-    attempt.began()
+    if (this.#isPollScheduled) return
+    this.#isPollScheduled = true
+    attempt.beginWork()
     host.defer(() => {
-      this.#willLook = false
-      this.look()
-      attempt.ended()
+      this.#isPollScheduled = false
+      this.poll()
+      attempt.endWork()
     })
   }
 
   /** Suspends the run if only long waits remain after the current event-loop turn. */
-  leaveIfLong(): void {
+  suspendIfIdle(): void {
     const { host, attempt } = this.#parts
-    if (attempt.hasEnded || this.#mayLeave || attempt.isBusy || this.#waits.size === 0) return
-    this.#mayLeave = true
+    if (attempt.hasEnded || this.#isSuspendScheduled || attempt.isBusy || this.#waits.size === 0) return
+    this.#isSuspendScheduled = true
     host.defer(() => {
-      this.#mayLeave = false
+      this.#isSuspendScheduled = false
       if (attempt.hasEnded || attempt.isBusy || this.#waits.size === 0) return
-      const soon = host.now() + STAY_MS
+      const soon = host.now() + SHORT_WAIT_MS
       if (!this.#hasPostponed) for (const { entry } of this.#waits) if (entry.at <= soon) return
-      const workMs = this.#hasPostponed ? HAND_OVER_WORK_MS : WORK_MS
-      const stayMs = this.#mayWork ? workMs : this.#stayMs()
-      if (stayMs <= 0) return this.#leave()
-      this.#workTimer ??= host.setTimer(stayMs, () => {
-        this.gave(false)
-        this.leaveIfLong()
+      const workMs = this.#hasPostponed ? HAND_OVER_WORK_MS : OUTSIDE_WORK_MS
+      const lingerMs = this.#mayBeWorking ? workMs : this.#lingerMs()
+      if (lingerMs <= 0) return this.#suspend()
+      this.#workTimer ??= host.setTimer(lingerMs, () => {
+        this.onResultDelivered(false)
+        this.suspendIfIdle()
       })
     })
   }
 
-  #stayMs(): number {
+  #lingerMs(): number {
     const { host, log } = this.#parts
-    if (log.steps.size < LARGE_ENTRIES) return 0
+    if (log.steps.size < LARGE_RUN_ENTRIES) return 0
     const mayCome = [...this.#waits].some(({ entry }) => entry.kind === 'wait' || entry.kind === 'all')
-    const ms = Math.ceil(this.gaveAt + STAY_MS - host.now())
+    const ms = Math.ceil(this.lastResultAt + SHORT_WAIT_MS - host.now())
     // A value above SHORT_WAIT_MS means that the clock was set back.
-    return mayCome && ms <= STAY_MS ? ms : 0
+    return mayCome && ms <= SHORT_WAIT_MS ? ms : 0
   }
 
-  #leave(): void {
+  #suspend(): void {
     const awaited: StepEntry[] = []
     for (const { entry, entries } of this.#waits) {
       const list = entries?.() ?? [entry]
-      if (list[0]?.key === NOTE.hold && list[0].kind === 'begin') return this.leaveHeld(list[0])
+      if (list[0]?.key === NOTE.hold && list[0].kind === 'begin') return this.suspendBlocked(list[0])
       for (const each of list) awaited.push(each)
     }
-    this.#leaveFor(awaited)
+    this.#suspendUntil(awaited)
   }
 
   /** Suspends a blocked run. Only the hold note can wake it. */
-  leaveHeld(note: StepEntry): void {
-    this.#leaveFor([note])
+  suspendBlocked(note: StepEntry): void {
+    this.#suspendUntil([note])
   }
 
-  #leaveFor(awaited: readonly StepEntry[]): void {
+  #suspendUntil(awaited: readonly StepEntry[]): void {
     const { host, attempt, log } = this.#parts
     const progress = progressNote(log.steps, host.progress)
-    if (progress !== undefined) log.take(progress)
+    if (progress !== undefined) log.append(progress)
     // The handler reached a wait, so it must have caught any earlier errors.
-    log.goOn()
-    for (const each of awaited) if (log.steps.get(each.kind, each.key) !== each) log.take(each)
+    log.markErrorsCaught()
+    for (const each of awaited) if (log.steps.get(each.kind, each.key) !== each) log.append(each)
     const open = new Set(awaited.map(({ kind, key }) => `${kind} ${key}`))
     // Changed handler code has not reached these recorded waits, so they must not wake the run.
     for (const entry of log.steps.open())
-      if (ASKED.includes(entry.kind) && !open.has(`${entry.kind} ${entry.key}`)) {
+      if (CALL_KINDS.includes(entry.kind) && !open.has(`${entry.kind} ${entry.key}`)) {
         const paused =
           entry.kind === 'all' ? pausedGroup(entry) : ({ ...entry, state: 'failed', body: NO_BODY } as const)
-        if (paused !== entry) log.take(paused)
+        if (paused !== entry) log.append(paused)
       }
-    log.say()
-    attempt.leave()
+    log.flush()
+    attempt.suspend()
   }
 
   /** Adds a wait that never settles. */
   forever(): Promise<never> {
-    this.add({ ...STEP_ENTRY, kind: 'wait', key: '', state: 'open', at: NEVER }, () => false)
-    return NOTHING
+    this.add({ ...STEP_ENTRY_DEFAULTS, kind: 'wait', key: '', state: 'open', at: NEVER }, () => false)
+    return NEVER_SETTLES
   }
 
   clear(): void {

@@ -9,7 +9,7 @@ import { CarillonError, isCarillonError } from '../../errors.ts'
 import { NAME_PATTERN } from '../../model/task/ids.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { checkName } from '../../model/task/options/validate.ts'
-import { isQueue } from '../../model/task/policy-text.ts'
+import { isQueueName } from '../../model/task/policy-text.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
@@ -18,17 +18,17 @@ import type { Random } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import { WAIT_MS_MAX } from '../contracts/constants.ts'
 import type {
-  EndAnswer,
+  EndResponse,
   FetchedRun,
   FetchOptions,
-  HeldRun,
-  OverRun,
+  RevokedLease,
   RunEnd,
+  RunHeartbeat,
   WorkerCalls,
 } from '../contracts/workers.ts'
 import type { ChildDefinitions } from '../handlers/child-definitions.ts'
-import { resultText } from '../handlers/inline-executor.ts'
-import { thrownError } from '../handlers/run-errors.ts'
+import { serializeResult } from '../handlers/inline-executor.ts'
+import { serializeThrown } from '../handlers/run-errors.ts'
 import { fetchedRun, type LeasedRun, PullWorker } from './pull-worker.ts'
 import type { WorkerClock } from './worker.ts'
 
@@ -40,21 +40,21 @@ interface LeasedRunsParts {
   readonly connect: () => WorkerChannel
 }
 
-const WAIT = '30s'
-const LEASE = '30s'
+const DEFAULT_WAIT = '30s'
+const DEFAULT_LEASE = '30s'
 const LEASE_MS_MIN = 1000
 const LEASE_MS_MAX = 86_400_000
 /** How often leases are checked for expiry while any worker exists. */
-const LOOK_MS = 500
+const EXPIRY_CHECK_MS = 500
 /**
  * An idle worker is removed after this long. With a lower value, its handlers would appear to be missing between polls.
  */
 const IDLE_MS_MAX = 30_000
 const WORKERS_MAX = 1000
 /** How many finished leases are remembered, because a worker resends an outcome if the response was lost. */
-const ENDED_MAX = 10_000
+const FINISHED_LEASES_MAX = 10_000
 
-interface Held {
+interface ActiveLease {
   readonly worker: PullWorker
   readonly leased: LeasedRun
 }
@@ -62,9 +62,9 @@ interface Held {
 export class LeasedRuns implements WorkerCalls {
   readonly #parts: LeasedRunsParts
   readonly #workers = new Map<string, PullWorker>()
-  readonly #held = new Map<string, Held>()
+  readonly #leases = new Map<string, ActiveLease>()
   /** Leases whose outcome was accepted, oldest first. */
-  readonly #ended = new Set<string>()
+  readonly #finishedLeases = new Set<string>()
   readonly #startId: string
   #leaseCount = 0
   #timer: Timer | undefined
@@ -78,47 +78,50 @@ export class LeasedRuns implements WorkerCalls {
   async fetch(options: FetchOptions, signal: AbortSignal): Promise<readonly FetchedRun[]> {
     const { worker: name, handlers, limit = 1 } = options
     for (const [i, handler] of handlers.entries())
-      if (!isQueue(handler, part => NAME_PATTERN.test(part))) checkName(handler, `handlers[${i}]`)
-    const waitMs = within(options.wait ?? WAIT, 'wait', 0, WAIT_MS_MAX)
-    const leaseMs = within(options.lease ?? LEASE, 'lease', LEASE_MS_MIN, LEASE_MS_MAX)
+      if (!isQueueName(handler, part => NAME_PATTERN.test(part))) checkName(handler, `handlers[${i}]`)
+    const waitMs = parseBoundedDuration(options.wait ?? DEFAULT_WAIT, 'wait', 0, WAIT_MS_MAX)
+    const leaseMs = parseBoundedDuration(options.lease ?? DEFAULT_LEASE, 'lease', LEASE_MS_MIN, LEASE_MS_MAX)
     if (this.#isClosing)
       throw new CarillonError('CLOSED', 'The node is closing. Fetch runs from another node.')
     const worker = this.#workerOf(name)
-    const over = new AbortController()
-    const timer = this.#parts.clock.setTimer(waitMs, () => over.abort())
-    const leaseds = await worker.fetch({ handlers, limit, leaseMs }, AbortSignal.any([signal, over.signal]))
+    const timeout = new AbortController()
+    const timer = this.#parts.clock.setTimer(waitMs, () => timeout.abort())
+    const leasedRuns = await worker.fetch(
+      { handlers, limit, leaseMs },
+      AbortSignal.any([signal, timeout.signal]),
+    )
     timer.cancel()
-    for (const leased of leaseds) this.#held.set(leased.lease, { worker, leased })
+    for (const leased of leasedRuns) this.#leases.set(leased.lease, { worker, leased })
     const returnUnstarted = (): void => {
       // Node shutdown also aborts the signal, but the worker may then have received the runs.
       if (isCarillonError(signal.reason, 'CLOSED')) return
-      for (const { lease } of leaseds) this.#take(lease, 'unstarted')
+      for (const { lease } of leasedRuns) this.#finishLease(lease, 'unstarted')
     }
     // Return the runs if the worker disconnects before it receives the response.
-    if (leaseds.length > 0) signal.addEventListener('abort', returnUnstarted, { once: true })
-    if (!signal.aborted) return leaseds.map(fetchedRun)
+    if (leasedRuns.length > 0) signal.addEventListener('abort', returnUnstarted, { once: true })
+    if (!signal.aborted) return leasedRuns.map(fetchedRun)
     returnUnstarted()
     throw signal.reason
   }
 
-  heartbeat(runs: readonly HeldRun[]): readonly OverRun[] {
-    const over: OverRun[] = []
+  heartbeat(runs: readonly RunHeartbeat[]): readonly RevokedLease[] {
+    const over: RevokedLease[] = []
     for (const { lease, log = [], progress } of runs) {
-      const leased = this.#held.get(lease)?.leased
+      const leased = this.#leases.get(lease)?.leased
       if (leased === undefined) {
         over.push({ lease, reason: 'lost' })
         continue
       }
-      leased.until = this.#parts.clock.monotonic() + leased.leaseMs
-      if (leased.over !== undefined) over.push({ lease, reason: leased.over })
+      leased.expiresAt = this.#parts.clock.monotonic() + leased.leaseMs
+      if (leased.abortReason !== undefined) over.push({ lease, reason: leased.abortReason })
       for (const line of log) leased.run.log('%s', line)
       if (progress !== undefined) leased.run.progress(progress)
     }
     return over
   }
 
-  end(runs: readonly RunEnd[]): EndAnswer {
-    const refused: EndAnswer['refused'][number][] = []
+  end(runs: readonly RunEnd[]): EndResponse {
+    const refused: EndResponse['refused'][number][] = []
     for (const end of runs) {
       const error = this.#end(end)
       if (error !== undefined) refused.push({ lease: end.lease, code: error.code, message: error.message })
@@ -127,46 +130,47 @@ export class LeasedRuns implements WorkerCalls {
   }
 
   /** True while any HTTP worker holds a lease. */
-  get isAtWork(): boolean {
-    return this.#held.size > 0
+  get hasActiveLeases(): boolean {
+    return this.#leases.size > 0
   }
 
   /** Stops leasing new runs, because the node is closing. */
-  leave(): void {
+  drain(): void {
     this.#isClosing = true
-    for (const worker of this.#workers.values()) worker.leave()
+    for (const worker of this.#workers.values()) worker.drain()
   }
 
   /** Applies a worker's outcome. Returns an error if the outcome is rejected. */
   #end({ lease, result, error, returned = false, log = [] }: RunEnd): CarillonError | undefined {
-    const leased = this.#held.get(lease)?.leased
+    const leased = this.#leases.get(lease)?.leased
     if (leased === undefined)
-      return this.#ended.has(lease) ? undefined : leaseLost(lease, 'the lease expired')
+      return this.#finishedLeases.has(lease) ? undefined : leaseLost(lease, 'the lease expired')
     for (const line of log) leased.run.log('%s', line)
-    const { over } = leased
-    if (returned) this.#take(lease, 'unstarted')
+    const { abortReason: over } = leased
+    if (returned) this.#finishLease(lease, 'unstarted')
     else if (error !== undefined) {
       const { retryable = true, ...rest } = typeof error === 'string' ? { message: error } : error
       const text = errorText({ ...rest, name: rest.name ?? 'Error' } satisfies WireError)
-      this.#take(lease, retryable ? 'failed' : 'fatal', text)
+      this.#finishLease(lease, retryable ? 'failed' : 'fatal', text)
     } else {
       try {
-        this.#take(lease, 'completed', result === undefined ? undefined : resultText(result))
+        this.#finishLease(lease, 'completed', result === undefined ? undefined : serializeResult(result))
       } catch (tooLong) {
-        this.#take(lease, 'fatal', errorText(thrownError(tooLong)))
+        this.#finishLease(lease, 'fatal', errorText(serializeThrown(tooLong)))
         return tooLong as CarillonError
       }
     }
-    if (over !== undefined) return leaseLost(lease, OVER_TEXT[over] ?? over)
-    this.#ended.add(lease)
-    if (this.#ended.size > ENDED_MAX) this.#ended.delete(this.#ended.values().next().value as string)
+    if (over !== undefined) return leaseLost(lease, ABORT_REASON_TEXT[over] ?? over)
+    this.#finishedLeases.add(lease)
+    if (this.#finishedLeases.size > FINISHED_LEASES_MAX)
+      this.#finishedLeases.delete(this.#finishedLeases.values().next().value as string)
     return undefined
   }
 
-  #take(lease: string, ...[kind, body]: Parameters<LeasedRun['end']>): void {
-    const held = this.#held.get(lease)
+  #finishLease(lease: string, ...[kind, body]: Parameters<LeasedRun['end']>): void {
+    const held = this.#leases.get(lease)
     if (held === undefined) return
-    this.#held.delete(lease)
+    this.#leases.delete(lease)
     held.worker.end(held.leased, kind, body)
   }
 
@@ -184,7 +188,7 @@ export class LeasedRuns implements WorkerCalls {
       channel: connect(),
       mintLease: () => `${this.#startId}-${(++this.#leaseCount).toString(36)}`,
       closed: () => {
-        for (const { lease } of worker.runs) this.#held.delete(lease)
+        for (const { lease } of worker.runs) this.#leases.delete(lease)
         this.#workers.delete(name)
         if (this.#workers.size > 0) return
         this.#timer?.cancel()
@@ -192,20 +196,22 @@ export class LeasedRuns implements WorkerCalls {
       },
     })
     this.#workers.set(name, worker)
-    this.#timer ??= this.#parts.clock.setTimer(LOOK_MS, () => this.#look())
+    this.#timer ??= this.#parts.clock.setTimer(EXPIRY_CHECK_MS, () => this.#expireLeases())
     return worker
   }
 
-  #look(): void {
+  #expireLeases(): void {
     const now = this.#parts.clock.monotonic()
-    for (const [lease, { leased }] of this.#held) if (leased.until <= now) this.#take(lease, 'lost')
+    for (const [lease, { leased }] of this.#leases)
+      if (leased.expiresAt <= now) this.#finishLease(lease, 'lost')
     for (const worker of this.#workers.values())
       if (now - (worker.idleSince ?? now) > IDLE_MS_MAX) worker.close()
-    if (this.#workers.size > 0) this.#timer = this.#parts.clock.setTimer(LOOK_MS, () => this.#look())
+    if (this.#workers.size > 0)
+      this.#timer = this.#parts.clock.setTimer(EXPIRY_CHECK_MS, () => this.#expireLeases())
   }
 }
 
-const OVER_TEXT: Readonly<Record<string, string>> = {
+const ABORT_REASON_TEXT: Readonly<Record<string, string>> = {
   cancelled: 'the run was cancelled',
   timeout: 'the run timed out',
   replaced: 'the task was replaced',
@@ -221,7 +227,7 @@ function leaseLost(lease: string, why: string): CarillonError {
   )
 }
 
-function within(value: string | number, field: string, min: number, max: number): number {
+function parseBoundedDuration(value: string | number, field: string, min: number, max: number): number {
   const ms = parseDuration(value, field)
   if (ms >= min && ms <= max) return ms
   throw invalid(field, value, `a duration from ${min / 1000} s to ${max / 1000} s`)

@@ -18,9 +18,9 @@ export interface LeasedRun {
   readonly run: HandlerRun
   readonly leaseMs: number
   /** When the lease expires unless a heartbeat renews it, in monotonic ms. */
-  until: number
+  expiresAt: number
   /** Set once the engine has aborted the attempt. */
-  over: AbortReason | undefined
+  abortReason: AbortReason | undefined
   readonly end: (kind: OutcomeKind, body?: string) => void
 }
 
@@ -30,9 +30,9 @@ interface Fetch {
   readonly leaseMs: number
 }
 
-interface Waiting extends Fetch {
+interface PendingFetch extends Fetch {
   readonly runs: LeasedRun[]
-  readonly answer: (runs: readonly LeasedRun[]) => void
+  readonly respond: (runs: readonly LeasedRun[]) => void
 }
 
 interface PullWorkerParts {
@@ -49,7 +49,7 @@ export class PullWorker {
   readonly #parts: PullWorkerParts
   readonly #link: EngineLink
   readonly #worker: Worker
-  readonly #waiting = new Set<Waiting>()
+  readonly #pendingFetches = new Set<PendingFetch>()
   readonly #runs = new Set<LeasedRun>()
   /** The number of leased and requested runs, by handler. */
   readonly #capacities = new Map<string, number>()
@@ -57,7 +57,7 @@ export class PullWorker {
   readonly #executor: Executor = {
     start: (run, host) => this.#start(run, host),
     abort: (run, reason) => {
-      for (const leased of this.#runs) if (leased.run === run) leased.over = reason
+      for (const leased of this.#runs) if (leased.run === run) leased.abortReason = reason
     },
   }
   /** When the worker last finished a run or a fetch, in monotonic ms. */
@@ -77,7 +77,7 @@ export class PullWorker {
       message: () => false,
       flush: () => undefined,
       closed: () => {
-        this.#answerAll()
+        this.#respondToAll()
         parts.closed()
       },
     })
@@ -89,41 +89,41 @@ export class PullWorker {
 
   /** When the worker became idle, in monotonic ms. Undefined while it has a run or a pending fetch. */
   get idleSince(): number | undefined {
-    return this.#waiting.size === 0 && this.#runs.size === 0 ? this.#idleSince : undefined
+    return this.#pendingFetches.size === 0 && this.#runs.size === 0 ? this.#idleSince : undefined
   }
 
   /** Resolves with one run or more, or with none once the signal aborts. */
   fetch(fetch: Fetch, signal: AbortSignal): Promise<readonly LeasedRun[]> {
     if (signal.aborted) return Promise.resolve([])
     return new Promise(resolve => {
-      const leave = (): void => this.#answer(waiting)
-      const waiting: Waiting = {
+      const drain = (): void => this.#respond(waiting)
+      const waiting: PendingFetch = {
         ...fetch,
         runs: [],
-        answer: runs => {
-          signal.removeEventListener('abort', leave)
+        respond: runs => {
+          signal.removeEventListener('abort', drain)
           resolve(runs)
         },
       }
-      this.#waiting.add(waiting)
-      signal.addEventListener('abort', leave, { once: true })
+      this.#pendingFetches.add(waiting)
+      signal.addEventListener('abort', drain, { once: true })
       for (const name of fetch.handlers)
         if (!this.#capacities.has(name)) this.#worker.add(name, this.#executor, 0)
-      this.#ask(new Set(fetch.handlers), fetch.limit)
+      this.#adjustWindows(new Set(fetch.handlers), fetch.limit)
     })
   }
 
   end(leased: LeasedRun, kind: OutcomeKind, body?: string): void {
     if (!this.#runs.delete(leased)) return
     // Shrink the window first, so that the freed slot does not start a run that nobody requested.
-    this.#ask([leased.run.name], -1)
+    this.#adjustWindows([leased.run.name], -1)
     leased.end(kind, body)
     this.#idleSince = this.#parts.clock.monotonic()
   }
 
   /** Completes the pending fetches and accepts no more runs. Leased runs may still finish. */
-  leave(): void {
-    this.#answerAll()
+  drain(): void {
+    this.#respondToAll()
     this.#worker.drain()
   }
 
@@ -132,7 +132,7 @@ export class PullWorker {
   }
 
   #start(run: HandlerRun, host: ExecutorHost): void {
-    const waiting = [...this.#waiting].find(
+    const waiting = [...this.#pendingFetches].find(
       ({ handlers, limit, runs }) => runs.length < limit && handlers.includes(run.name),
     )
     if (waiting === undefined) return host.ended(run, 'unstarted', undefined, false)
@@ -142,39 +142,39 @@ export class PullWorker {
       lease: mintLease(),
       run,
       leaseMs,
-      until: clock.monotonic() + leaseMs,
-      over: undefined,
+      expiresAt: clock.monotonic() + leaseMs,
+      abortReason: undefined,
       end: (kind, body) => host.ended(run, kind, body, true),
     }
     this.#runs.add(leased)
     runs.push(leased)
     // The fetch offered this slot to all of its handlers, so withdraw it from the others.
-    for (const name of new Set(waiting.handlers)) if (name !== run.name) this.#add(name, -1)
+    for (const name of new Set(waiting.handlers)) if (name !== run.name) this.#addCapacity(name, -1)
     host.started(run)
     // Defer the response, because more runs may arrive in this event-loop turn.
-    if (runs.length === 1) clock.defer(() => this.#answer(waiting))
+    if (runs.length === 1) clock.defer(() => this.#respond(waiting))
   }
 
-  #answer(waiting: Waiting): void {
-    if (!this.#waiting.delete(waiting)) return
+  #respond(waiting: PendingFetch): void {
+    if (!this.#pendingFetches.delete(waiting)) return
     this.#idleSince = this.#parts.clock.monotonic()
-    this.#ask(new Set(waiting.handlers), waiting.runs.length - waiting.limit)
-    waiting.answer(waiting.runs)
+    this.#adjustWindows(new Set(waiting.handlers), waiting.runs.length - waiting.limit)
+    waiting.respond(waiting.runs)
   }
 
-  #answerAll(): void {
-    for (const waiting of [...this.#waiting]) this.#answer(waiting)
+  #respondToAll(): void {
+    for (const waiting of [...this.#pendingFetches]) this.#respond(waiting)
   }
 
   /** Changes the capacity of these handlers by `delta`, and announces the new windows to the engine. */
-  #ask(handlers: Iterable<string>, more: number): void {
-    this.#window += more
-    for (const name of handlers) this.#add(name, more)
-    this.#worker.allow(this.#window, this.#capacities)
+  #adjustWindows(handlers: Iterable<string>, delta: number): void {
+    this.#window += delta
+    for (const name of handlers) this.#addCapacity(name, delta)
+    this.#worker.setWindows(this.#window, this.#capacities)
   }
 
-  #add(name: string, more: number): void {
-    this.#capacities.set(name, (this.#capacities.get(name) ?? 0) + more)
+  #addCapacity(name: string, delta: number): void {
+    this.#capacities.set(name, (this.#capacities.get(name) ?? 0) + delta)
   }
 }
 

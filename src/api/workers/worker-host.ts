@@ -7,10 +7,15 @@ import { Socket } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
 import { SystemClock } from '../../adapters/system/system-clock.ts'
 import { SystemRandom } from '../../adapters/system/system-random.ts'
-import { StreamChannel, sendAtOnce } from '../../adapters/threads/channels.ts'
-import { LeftMemory, type LeftMemoryEvents } from '../../adapters/workers/left-memory.ts'
+import { createSyncSender, StreamChannel } from '../../adapters/threads/channels.ts'
+import { type RetainedMemoryEvents, RetainedMemoryMonitor } from '../../adapters/workers/left-memory.ts'
 import { ThreadChannel } from '../../adapters/workers/shared-frames.ts'
-import { ALLOW, REPLACE, type WorkerReady, type WorkerSpec } from '../../adapters/workers/started-worker.ts'
+import {
+  MEMORY_ALLOWANCE_TAG,
+  REPLACE_FRAME,
+  type WorkerReady,
+  type WorkerSpec,
+} from '../../adapters/workers/started-worker.ts'
 import type { ThreadWorkerData } from '../../adapters/workers/worker-launch.ts'
 import { CarillonError } from '../../errors.ts'
 import { idOfKey } from '../../model/task/derived-ids.ts'
@@ -18,10 +23,10 @@ import { wireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import { EngineCalls } from '../calls.ts'
 import { EngineLink } from '../engine-link.ts'
-import { ChildDefinitions, defaultsOf } from '../handlers/child-definitions.ts'
+import { ChildDefinitions, createTaskDefaults } from '../handlers/child-definitions.ts'
 import { sourceOf } from '../handlers/define-handler.ts'
 import { loadHandler } from '../handlers/handler-file.ts'
-import { type AnyHandler, InlineExecutor, withConsole } from '../handlers/inline-executor.ts'
+import { type AnyHandler, InlineExecutor, withConsoleCapture } from '../handlers/inline-executor.ts'
 import type { Executor, ExecutorHost } from '../handlers/run.ts'
 import { tracingLoaded } from '../handlers/tracing.ts'
 import { Worker, type WorkerOptions } from './worker.ts'
@@ -31,41 +36,44 @@ const WINDOW = 256
 /** The limit for engine calls, which a handler makes through `run.assertOwned()`. */
 const CALLS_MAX = 100
 /** The file descriptors on which a child process receives and sends frames. */
-const INPUT = 3
-const OUTPUT = 4
+const INPUT_FD = 3
+const OUTPUT_FD = 4
 
 interface HostParts {
   readonly channel: WorkerChannel
   /** Records a run's start in shared memory, where the engine can read it after this thread dies. */
   readonly noteStart?: WorkerOptions['noteStart']
   /** Callbacks for the monitor of memory that finished runs retain. */
-  readonly leaves: Omit<LeftMemoryEvents, 'full'>
+  readonly memoryEvents: Omit<RetainedMemoryEvents, 'full'>
   /** Exits the worker, after all messages have been sent. */
   readonly end: () => void
 }
 
-async function host(spec: WorkerSpec, { channel, noteStart, leaves, end }: HostParts): Promise<void> {
+async function runWorkerHost(
+  spec: WorkerSpec,
+  { channel, noteStart, memoryEvents, end }: HostParts,
+): Promise<void> {
   const { name, profile, worker: of, graceMs, version, labels, capture } = spec
-  const say = (answer: WorkerReady): void =>
+  const reportStartup = (answer: WorkerReady): void =>
     channel.send(Uint8Array.from(Buffer.from(JSON.stringify(answer))))
   let handle: AnyHandler
   try {
     handle = await loadHandler(spec.file)
   } catch (error) {
-    say({ ready: false, error: wireError(error) })
+    reportStartup({ ready: false, error: wireError(error) })
     return end()
   }
-  say({ ready: true })
+  reportStartup({ ready: true })
   const clock = new SystemClock()
   const link = new EngineLink({
     start: ({ frame, closed }) =>
-      channel.start({ frame: bytes => (bytes.length === 0 ? void leave() : frame(bytes)), closed }),
+      channel.start({ frame: bytes => (bytes.length === 0 ? void shutDown() : frame(bytes)), closed }),
     send: bytes => channel.send(bytes),
     close: () => channel.close(),
   })
   // `mintId` can return a placeholder, because follow-up IDs are derived from the run ID.
   const now = (): number => clock.now()
-  const defaults = defaultsOf(profile, { mintId: () => name, idOfKey, now })
+  const defaults = createTaskDefaults(profile, { mintId: () => name, idOfKey, now })
   const random = new SystemRandom()
   const engineCalls = new EngineCalls({ link, random, now }, { outstandingMax: CALLS_MAX }, () => undefined)
   const worker = new Worker(
@@ -73,7 +81,7 @@ async function host(spec: WorkerSpec, { channel, noteStart, leaves, end }: HostP
     { worker: of, window: WINDOW, concurrency: 1, labels, tellsStarts: true, noteStart, graceMs },
     new ChildDefinitions(defaults, 'node', engineCalls),
   )
-  const leave = async (): Promise<void> => {
+  const shutDown = async (): Promise<void> => {
     worker.release(name)
     await worker.idle()
     link.flush()
@@ -81,22 +89,25 @@ async function host(spec: WorkerSpec, { channel, noteStart, leaves, end }: HostP
   }
   await tracingLoaded()
   link.start(engineCalls, worker)
-  const executor = new InlineExecutor(capture === 'console' ? withConsole(handle) : handle, sourceOf(handle))
-  const left = new LeftMemory(spec.memoryMb, spec.run === 'process', {
-    ...leaves,
+  const executor = new InlineExecutor(
+    capture === 'console' ? withConsoleCapture(handle) : handle,
+    sourceOf(handle),
+  )
+  const memoryMonitor = new RetainedMemoryMonitor(spec.memoryMb, spec.run === 'process', {
+    ...memoryEvents,
     full: () => worker.setCapacity(measured, 0),
   })
-  const between: ExecutorHost = {
+  const monitoredHost: ExecutorHost = {
     started: run => worker.started(run),
     ended(run, ...end) {
       // Check memory first, because `ended` starts the next run immediately.
-      left.look()
+      memoryMonitor.check()
       worker.ended(run, ...end)
     },
   }
   const measured: Executor = {
     source: executor.source,
-    start: run => executor.start(run, between),
+    start: run => executor.start(run, monitoredHost),
     abort: (run, reason) => executor.abort(run, reason),
   }
   worker.add(name, measured, 1, version, spec.broadcast)
@@ -106,8 +117,8 @@ if (parentPort !== null) {
   const { spec, memory } = workerData as ThreadWorkerData
   const channel = new ThreadChannel(parentPort, memory)
   const noteStart = (handle: number, at: number): void => channel.noteStart(handle, at)
-  const leaves = { replace: () => channel.replace(), allow: () => undefined }
-  await host(spec, { channel, noteStart, leaves, end: () => process.exit() })
+  const memoryEvents = { replace: () => channel.replace(), allow: () => undefined }
+  await runWorkerHost(spec, { channel, noteStart, memoryEvents, end: () => process.exit() })
 } else {
   const [, , spec] = process.argv
   if (spec === undefined)
@@ -115,21 +126,21 @@ if (parentPort !== null) {
       'UNSUPPORTED',
       'worker-host cannot be run directly. A node starts it automatically.',
     )
-  const input = new Socket({ fd: INPUT, readable: true, writable: false })
+  const input = new Socket({ fd: INPUT_FD, readable: true, writable: false })
   // The node has exited or no longer needs this worker.
   input.once('close', () => process.exit())
-  const send = sendAtOnce(OUTPUT)
-  const leaves = {
-    replace: () => send(REPLACE),
+  const send = createSyncSender(OUTPUT_FD)
+  const memoryEvents = {
+    replace: () => send(REPLACE_FRAME),
     allow(bytes: number) {
-      const frame = Buffer.alloc(9, ALLOW)
+      const frame = Buffer.alloc(9, MEMORY_ALLOWANCE_TAG)
       frame.writeDoubleLE(bytes, 1)
       send(frame)
     },
   }
-  await host(JSON.parse(spec) as WorkerSpec, {
+  await runWorkerHost(JSON.parse(spec) as WorkerSpec, {
     channel: new StreamChannel(input, send),
-    leaves,
+    memoryEvents,
     end: () => process.exit(),
   })
 }

@@ -13,7 +13,7 @@ import { type ByteReader, ByteWriter } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
 import { HandleMap } from '../../lib/fast-maps.ts'
 import type { HandlerLimit } from '../../model/task/limits.ts'
-import { labelled, processLabel, TENANT_BYTES_MAX } from '../../model/task/policy-text.ts'
+import { processLabel, queueNameOf, TENANT_BYTES_MAX } from '../../model/task/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
 import { MESSAGE } from '../../model/wire/frame.ts'
 import { STEPS_MESSAGE_MAX } from '../../model/wire/steps.ts'
@@ -21,10 +21,10 @@ import {
   ABORT_REASONS,
   type AbortReason,
   type Hello,
-  LEAVES,
   type OutcomeKind,
   type RunMessage,
   readRun,
+  SHUTDOWN_HANDLE,
   writeOutcome,
   writeStarted,
 } from '../../model/wire/worker-protocol.ts'
@@ -32,18 +32,18 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { EngineLink, LinkUser } from '../engine-link.ts'
 import {
-  type AddedHandler,
   type Executor,
   type ExecutorHost,
+  type HandlerRegistration,
   HandlerRun,
   type RunHost,
-  type StepsOfRuns,
+  type WorkflowServices,
 } from '../handlers/run.ts'
 import { RunSpans, tracing } from '../handlers/tracing.ts'
 import { Prefetch } from './prefetch.ts'
 
-interface Handler {
-  added: AddedHandler
+interface HandlerState {
+  registration: HandlerRegistration
   readonly prefetch: Prefetch
   running: number
   /** When the latest run began, epoch ms. */
@@ -86,10 +86,10 @@ export class Worker implements LinkUser, ExecutorHost {
   readonly #options: WorkerOptions
   readonly #host: RunHost
   readonly #clock: WorkerClock
-  readonly #handlers: Handler[] = []
+  readonly #handlers: HandlerState[] = []
   /** Queue names, indexed by the handler number in the protocol. A handler has an extra name for each label. */
-  readonly #names: Array<{ readonly name: string; readonly handler: Handler }> = []
-  readonly #byName = new Map<string, Handler>()
+  readonly #names: Array<{ readonly name: string; readonly handler: HandlerState }> = []
+  readonly #byName = new Map<string, HandlerState>()
   /** Mesh-wide limits, by handler name. */
   readonly #limits = new Map<string, HandlerLimit>()
   /** The tenants of the runs in the next `runs` message, by run handle. */
@@ -98,38 +98,38 @@ export class Worker implements LinkUser, ExecutorHost {
   readonly #runs = new HandleMap<HandlerRun>()
   readonly #outcomes = new ByteWriter(16 * 1024)
   #outcomeCount = 0
-  readonly #other = new ByteWriter(1024)
+  readonly #messages = new ByteWriter(1024)
   #helloDue = false
-  #events = false
+  #wantsEvents = false
   /** While draining, incoming runs are returned immediately. */
   #draining = false
   #handsOver = false
   /** Receives warnings about handlers. They also appear in the log of the run. */
   onWarning: ((line: string) => void) | undefined
   #window: number
-  #sliceFrom = Number.NEGATIVE_INFINITY
+  #sliceStartedAt = Number.NEGATIVE_INFINITY
   #deferred = false
   /** The index of the handler that goes first in the next time slice (round-robin). */
-  #turn = 0
+  #nextHandlerIndex = 0
   /** The number of prefetched runs across all handlers. */
   #waitingCount = 0
   readonly #spans = new RunSpans()
-  #looksForStalled = false
+  #isStallCheckScheduled = false
   #whenIdle: (() => void) | undefined
 
   constructor(
     ports: { link: EngineLink; clock: WorkerClock; random: Pick<Random, 'float'> },
     options: WorkerOptions,
-    tasks: Pick<RunHost, 'followUp' | 'owned'> & Pick<StepsOfRuns, 'child'>,
+    tasks: Pick<RunHost, 'followUp' | 'owned'> & Pick<WorkflowServices, 'child'>,
   ) {
     this.#link = ports.link
     this.#clock = ports.clock
     this.#options = options
     this.#window = options.window
     this.#host = {
-      progress: (handle, json) => this.#tell(MESSAGE.progress, handle, json),
+      progress: (handle, json) => this.#sendJson(MESSAGE.progress, handle, json),
       log: (handle, json) => {
-        this.#tell(MESSAGE.log, handle, json)
+        this.#sendJson(MESSAGE.log, handle, json)
         // Flush now, because the handler may be about to crash this worker and the log line may explain why.
         if (options.tellsStarts === true) this.#link.flush()
       },
@@ -137,9 +137,9 @@ export class Worker implements LinkUser, ExecutorHost {
       owned: run => tasks.owned(run),
       now: () => ports.clock.now(),
       steps: {
-        say: ({ message }, bytes) => this.#say(message.handle, bytes),
+        sendSteps: ({ message }, bytes) => this.#sendSteps(message.handle, bytes),
         child: (...child) => tasks.child(...child),
-        leave: run => this.ended(run, 'waiting', undefined, true),
+        suspend: run => this.ended(run, 'waiting', undefined, true),
         failed: (run, error) => this.ended(run, 'fatal', error, true),
         // A handover replays the handler, which would repeat the code of an at-most-once run outside its steps.
         handsOver: (run, isRequested) =>
@@ -161,17 +161,22 @@ export class Worker implements LinkUser, ExecutorHost {
     hasBroadcasts = false,
   ): void {
     const known = this.#byName.get(name)
-    const added: AddedHandler = { name, executor, version, number: (known?.added.number ?? 0) + 1 }
+    const registration: HandlerRegistration = {
+      name,
+      executor,
+      version,
+      number: (known?.registration.number ?? 0) + 1,
+    }
     if (known !== undefined) {
-      known.added = added
+      known.registration = registration
       known.isReleased = false
       known.prefetch.restart(concurrency)
       this.#startWaiting(known)
     } else {
       const waiting = new Deque<RunMessage>()
       const prefetch = new Prefetch(concurrency)
-      const handler: Handler = {
-        added,
+      const handler: HandlerState = {
+        registration,
         prefetch,
         running: 0,
         startedAt: 0,
@@ -181,12 +186,12 @@ export class Worker implements LinkUser, ExecutorHost {
       }
       this.#handlers.push(handler)
       for (const label of new Set([undefined, ...(this.#options.labels ?? [])]))
-        this.#names.push({ name: labelled(name, label), handler })
+        this.#names.push({ name: queueNameOf(name, label), handler })
       this.#byName.set(name, handler)
     }
-    const own = labelled(name, processLabel(this.#options.worker))
+    const own = queueNameOf(name, processLabel(this.#options.worker))
     if (hasBroadcasts && !this.#names.some(each => each.name === own))
-      this.#names.push({ name: own, handler: this.#byName.get(name) as Handler })
+      this.#names.push({ name: own, handler: this.#byName.get(name) as HandlerState })
     this.announce()
   }
 
@@ -198,31 +203,32 @@ export class Worker implements LinkUser, ExecutorHost {
 
   /** Sets a fixed capacity for this executor's handler, including runs in flight, and disables prefetching. */
   setCapacity(executor: Executor, capacity: number): void {
-    const handler = this.#handlers.find(({ added }) => added.executor === executor)
+    const handler = this.#handlers.find(({ registration }) => registration.executor === executor)
     // The handler has been replaced.
     if (handler === undefined) return
-    handler.prefetch.fix(capacity)
-    this.#returnBeyond(handler, capacity)
+    handler.prefetch.setFixed(capacity)
+    this.#returnExcess(handler, capacity)
     this.#startWaiting(handler)
     this.announce()
   }
 
   /** Sets the total and per-handler windows explicitly, without prefetching. Used for HTTP polling workers. */
-  allow(window: number, capacities: ReadonlyMap<string, number>): void {
+  setWindows(window: number, capacities: ReadonlyMap<string, number>): void {
     this.#window = window
-    for (const { added, prefetch } of this.#handlers) prefetch.fix(capacities.get(added.name) ?? 0)
-    this.#sliceFrom = this.#clock.monotonic()
+    for (const { registration, prefetch } of this.#handlers)
+      prefetch.setFixed(capacities.get(registration.name) ?? 0)
+    this.#sliceStartedAt = this.#clock.monotonic()
     this.#startAll()
     this.announce()
   }
 
   /** Hands a handler over to other workers of this node. Runs in flight continue here. */
   release(name: string): void {
-    if (!this.#byName.has(name)) this.add(name, NOWHERE)
-    const handler = this.#byName.get(name) as Handler
+    if (!this.#byName.has(name)) this.add(name, PLACEHOLDER_EXECUTOR)
+    const handler = this.#byName.get(name) as HandlerState
     handler.isReleased = true
     this.#returnWaiting(handler)
-    handler.added.executor.release?.()
+    handler.registration.executor.release?.()
     this.announce()
   }
 
@@ -231,7 +237,7 @@ export class Worker implements LinkUser, ExecutorHost {
     this.#draining = true
     for (const handler of this.#handlers) {
       this.#returnWaiting(handler)
-      handler.added.executor.release?.()
+      handler.registration.executor.release?.()
     }
   }
 
@@ -242,14 +248,14 @@ export class Worker implements LinkUser, ExecutorHost {
 
   /** Returns true for a broadcast run, which no other process could continue. */
   #isBroadcast({ name, message }: HandlerRun): boolean {
-    return this.#names[message.handler]?.name === labelled(name, processLabel(this.#options.worker))
+    return this.#names[message.handler]?.name === queueNameOf(name, processLabel(this.#options.worker))
   }
 
   /** Resolves once this worker has no running or prefetched runs. */
   idle(): Promise<void> {
     return new Promise(resolve => {
       this.#whenIdle = resolve
-      this.#lookIfIdle()
+      this.#notifyIfIdle()
     })
   }
 
@@ -259,29 +265,29 @@ export class Worker implements LinkUser, ExecutorHost {
   }
 
   /** Schedules a hello message, after the handlers or the subscription to run events have changed. */
-  announce(events = this.#events): void {
-    this.#events = events
+  announce(events = this.#wantsEvents): void {
+    this.#wantsEvents = events
     this.#helloDue = true
     this.#link.flushSoon()
   }
 
   message(type: number, reader: ByteReader): boolean {
-    if (type === MESSAGE.trace) this.#spans.came(reader.varuint(), reader.ascii())
+    if (type === MESSAGE.trace) this.#spans.setTraceContext(reader.varuint(), reader.ascii())
     else if (type === MESSAGE.tenant) this.#tenants.set(reader.varuint(), reader.utf8(TENANT_BYTES_MAX))
     else if (type === MESSAGE.runs) {
       const count = reader.varuint()
-      for (let i = 0; i < count; i++) this.#take(readRun(reader))
+      for (let i = 0; i < count; i++) this.#enqueue(readRun(reader))
       this.#tenants.clear()
-      this.#sliceFrom = this.#clock.monotonic()
+      this.#sliceStartedAt = this.#clock.monotonic()
       this.#startAll()
-      if (this.#waitingCount > 0) this.#lookForStalled()
+      if (this.#waitingCount > 0) this.#scheduleStallCheck()
     } else if (type === MESSAGE.abort) {
       const handle = reader.varuint()
       this.#abort(handle, ABORT_REASONS[reader.u8()] ?? 'cancelled')
     } else if (type === MESSAGE.news) {
       const run = this.#runs.get(reader.varuint())
       const bytes = reader.lenBytes(STEPS_MESSAGE_MAX)
-      if (run?.hasSteps === true) run.steps.news(bytes)
+      if (run?.hasSteps === true) run.steps.receiveUpdate(bytes)
     } else return false
     return true
   }
@@ -293,9 +299,9 @@ export class Worker implements LinkUser, ExecutorHost {
       out.utf8(JSON.stringify(this.#hello()))
     }
     // Send logs and progress first, because the engine forgets an attempt once it has the outcome.
-    if (this.#other.position > 0) {
-      out.bytes(this.#other.view())
-      this.#other.reset()
+    if (this.#messages.position > 0) {
+      out.bytes(this.#messages.view())
+      this.#messages.reset()
     }
     if (this.#outcomeCount > 0) {
       out.u8(MESSAGE.outcomes)
@@ -319,7 +325,7 @@ export class Worker implements LinkUser, ExecutorHost {
     this.#handlerAt(handler).startedAt = run.startedAt
     const { tellsStarts, noteStart } = this.#options
     if (wantsStarted || (tellsStarts === true && noteStart === undefined))
-      writeStarted(this.#other, handle, run.startedAt)
+      writeStarted(this.#messages, handle, run.startedAt)
     // Flush earlier outcomes before invoking the handler, because it may crash this thread.
     if (tellsStarts === true) this.#link.flush()
     else if (wantsStarted) this.#link.flushSoon()
@@ -331,36 +337,43 @@ export class Worker implements LinkUser, ExecutorHost {
     // A suspended handler can still return if it did not await its wait. Ignore that second outcome.
     if (this.#runs.get(handle) !== run) return
     const followUps = run.end()
-    const wasEntered = kind !== 'unstarted' && kind !== 'lost'
-    const endedAt = wasEntered ? this.#clock.now() : 0
-    const startedAt = wasEntered ? run.startedAt : 0
-    this.#outcome(handle, kind, startedAt, endedAt, body, kind === 'completed' ? followUps : NOTHING)
+    const wasInvoked = kind !== 'unstarted' && kind !== 'lost'
+    const endedAt = wasInvoked ? this.#clock.now() : 0
+    const startedAt = wasInvoked ? run.startedAt : 0
+    this.#sendOutcome(
+      handle,
+      kind,
+      startedAt,
+      endedAt,
+      body,
+      kind === 'completed' ? followUps : NO_FOLLOW_UPS,
+    )
     this.#runs.delete(handle)
     this.#spans.ended(handle, kind, body)
     const handler = this.#handlerAt(index)
     const { prefetch } = handler
     handler.running--
     const before = prefetch.window
-    if (wasEntered && prefetch.ended(endedAt - startedAt, isAsync)) {
+    if (wasInvoked && prefetch.recordRun(endedAt - startedAt, isAsync)) {
       this.announce()
-      if (prefetch.window < before) this.#returnBeyond(handler, prefetch.window)
+      if (prefetch.window < before) this.#returnExcess(handler, prefetch.window)
     }
     this.#startWaiting(handler)
-    this.#lookIfIdle()
+    this.#notifyIfIdle()
   }
 
-  #lookIfIdle(): void {
+  #notifyIfIdle(): void {
     if (this.#runs.size === 0 && this.#waitingCount === 0) this.#whenIdle?.()
   }
 
-  #returnWaiting({ waiting }: Handler): void {
+  #returnWaiting({ waiting }: HandlerState): void {
     for (const { handle } of waiting) this.#returnUnstarted(handle)
     this.#waitingCount -= waiting.length
     waiting.clear()
   }
 
-  #handlerAt(index: number): Handler {
-    return this.#names[index]?.handler as Handler
+  #handlerAt(index: number): HandlerState {
+    return this.#names[index]?.handler as HandlerState
   }
 
   #hello(): Hello {
@@ -370,22 +383,22 @@ export class Worker implements LinkUser, ExecutorHost {
       window: this.#window,
       ...(tellsStarts === true ? { tellsStarts, graceMs } : {}),
       // A window of 0 tells the engine that the handler exists, even while none of its dedicated workers is alive.
-      handlers: this.#names.map(({ name, handler: { added, prefetch, isReleased } }) => ({
+      handlers: this.#names.map(({ name, handler: { registration, prefetch, isReleased } }) => ({
         name,
         window: isReleased ? 0 : prefetch.window,
-        limit: this.#limits.get(added.name),
-        ...(added.version > 1 ? { version: added.version } : {}),
-        ...(added.number > 1 ? { number: added.number } : {}),
+        limit: this.#limits.get(registration.name),
+        ...(registration.version > 1 ? { version: registration.version } : {}),
+        ...(registration.number > 1 ? { number: registration.number } : {}),
       })),
       running: this.#runs.keys(),
-      events: this.#events,
-      ...(this.#spans.areMade ? { traces: true } : {}),
+      events: this.#wantsEvents,
+      ...(this.#spans.isEnabled ? { traces: true } : {}),
       tenants: true,
       handsOver: true,
     }
   }
 
-  #take(message: RunMessage): void {
+  #enqueue(message: RunMessage): void {
     const handler = this.#names[message.handler]?.handler
     if (handler === undefined || handler.isReleased || this.#draining) this.#returnUnstarted(message.handle)
     else {
@@ -397,21 +410,21 @@ export class Worker implements LinkUser, ExecutorHost {
 
   #returnUnstarted(handle: number): void {
     this.#spans.ended(handle, 'unstarted')
-    this.#outcome(handle, 'unstarted', 0, 0, undefined, NOTHING)
+    this.#sendOutcome(handle, 'unstarted', 0, 0, undefined, NO_FOLLOW_UPS)
   }
 
   #startAll(): void {
     const { length } = this.#handlers
     for (let i = 0; i < length; i++) {
-      const at = (this.#turn + i) % length
-      if (this.#startWaiting(this.#handlers[at] as Handler)) continue
-      this.#turn = at + 1
+      const at = (this.#nextHandlerIndex + i) % length
+      if (this.#startWaiting(this.#handlers[at] as HandlerState)) continue
+      this.#nextHandlerIndex = at + 1
       return
     }
   }
 
   /** Starts waiting runs up to the handler's concurrency. Returns false if the time slice ran out. */
-  #startWaiting(handler: Handler): boolean {
+  #startWaiting(handler: HandlerState): boolean {
     // A synchronous handler reenters this method through `ended()`.
     if (handler.starting) return true
     handler.starting = true
@@ -429,20 +442,20 @@ export class Worker implements LinkUser, ExecutorHost {
 
   #sliceIsOver(): boolean {
     if (this.#deferred) return true
-    if (this.#clock.monotonic() - this.#sliceFrom < SLICE_MS) return false
+    if (this.#clock.monotonic() - this.#sliceStartedAt < SLICE_MS) return false
     this.#deferred = true
     this.#clock.defer(() => {
       this.#deferred = false
-      this.#sliceFrom = this.#clock.monotonic()
+      this.#sliceStartedAt = this.#clock.monotonic()
       this.#startAll()
     })
     return true
   }
 
-  #start(handler: Handler, message: RunMessage): void {
-    const { added } = handler
-    const { executor } = added
-    const run = new HandlerRun(added, message, this.#host)
+  #start(handler: HandlerState, message: RunMessage): void {
+    const { registration } = handler
+    const { executor } = registration
+    const run = new HandlerRun(registration, message, this.#host)
     this.#runs.set(message.handle, run)
     handler.running++
     const spans = tracing()
@@ -454,7 +467,7 @@ export class Worker implements LinkUser, ExecutorHost {
    * Returns the runs that exceed the window. They are returned in reverse, because the engine puts each at the front of
    * its queue.
    */
-  #returnBeyond(handler: Handler, window: number): void {
+  #returnExcess(handler: HandlerState, window: number): void {
     const { waiting } = handler
     const kept = Math.max(0, window - handler.running)
     if (waiting.length <= kept) return
@@ -465,25 +478,25 @@ export class Worker implements LinkUser, ExecutorHost {
     this.#waitingCount -= messages.length - kept
   }
 
-  #lookForStalled(): void {
-    if (this.#looksForStalled) return
-    this.#looksForStalled = true
+  #scheduleStallCheck(): void {
+    if (this.#isStallCheckScheduled) return
+    this.#isStallCheckScheduled = true
     this.#clock.setTimer(STALLED_MS, () => {
-      this.#looksForStalled = false
+      this.#isStallCheckScheduled = false
       const now = this.#clock.now()
       for (const handler of this.#handlers) {
         const { waiting, prefetch, running, startedAt } = handler
         if (waiting.length === 0 || running < prefetch.concurrency || Math.abs(now - startedAt) < STALLED_MS)
           continue
-        prefetch.stalled()
+        prefetch.onStalled()
         this.announce()
-        this.#returnBeyond(handler, 0)
+        this.#returnExcess(handler, 0)
       }
-      if (this.#waitingCount > 0) this.#lookForStalled()
+      if (this.#waitingCount > 0) this.#scheduleStallCheck()
     })
   }
 
-  #outcome(
+  #sendOutcome(
     handle: number,
     kind: OutcomeKind,
     startedAt: number,
@@ -497,7 +510,7 @@ export class Worker implements LinkUser, ExecutorHost {
   }
 
   #abort(handle: number, reason: AbortReason): void {
-    if (handle === LEAVES) return this.handOverSteps()
+    if (handle === SHUTDOWN_HANDLE) return this.handOverSteps()
     const run = this.#runs.get(handle)
     if (run !== undefined) return run.handler.executor.abort(run, reason)
     for (const handler of this.#handlers) {
@@ -510,26 +523,26 @@ export class Worker implements LinkUser, ExecutorHost {
     }
   }
 
-  #say(handle: number, bytes: Uint8Array): void {
-    this.#other.u8(MESSAGE.steps)
-    this.#other.varuint(handle)
-    this.#other.lenBytes(bytes)
+  #sendSteps(handle: number, bytes: Uint8Array): void {
+    this.#messages.u8(MESSAGE.steps)
+    this.#messages.varuint(handle)
+    this.#messages.lenBytes(bytes)
     // Flush early, because large results from many runs could exceed the frame size limit.
-    if (this.#other.position > STEP_BYTES_MAX) this.#link.flush()
+    if (this.#messages.position > STEP_BYTES_MAX) this.#link.flush()
     else this.#link.flushSoon()
   }
 
-  #tell(type: number, handle: number, json: string): void {
-    this.#other.u8(type)
-    this.#other.varuint(handle)
-    this.#other.utf8(json)
+  #sendJson(type: number, handle: number, json: string): void {
+    this.#messages.u8(type)
+    this.#messages.varuint(handle)
+    this.#messages.utf8(json)
     this.#link.flushSoon()
   }
 }
 
 /** A placeholder executor for a handler that runs only in dedicated workers. */
-const NOWHERE: Executor = {
+const PLACEHOLDER_EXECUTOR: Executor = {
   start: (run, host) => host.ended(run, 'unstarted', undefined, false),
   abort: () => undefined,
 }
-const NOTHING: readonly Uint8Array[] = []
+const NO_FOLLOW_UPS: readonly Uint8Array[] = []

@@ -15,9 +15,9 @@ import type { ExportedTask } from '../../model/task/options/export.ts'
 import type { TaskState } from '../../model/task/states.ts'
 import type { Inbox } from '../../model/wire/backup.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
-import { CliError, EXIT, wrongUse } from '../arguments.ts'
+import { CliError, EXIT, usageError } from '../arguments.ts'
 import type { CalendarLine } from '../commands/schedule.ts'
-import { type CommandContext, unreadable } from '../context.ts'
+import { type CommandContext, unreadableFileError } from '../context.ts'
 
 /**
  * A task in the format of `carillon export`, plus the metadata that lets a restore plan without decoding the record.
@@ -93,42 +93,42 @@ export async function writeBackup(
   path: string,
   fill: (add: (line: BackupLine) => Promise<void>) => Promise<BackupSummary>,
 ): Promise<BackupSummary> {
-  const write = async (say: (text: string) => Promise<void>): Promise<BackupSummary> => {
+  const write = async (writeLine: (text: string) => Promise<void>): Promise<BackupSummary> => {
     const hash = createHash('sha256')
     const add = (text: string): Promise<void> => {
       hash.update(`${text}\n`)
-      return say(text)
+      return writeLine(text)
     }
     await add(`${HEAD}${FORMAT}}`)
     const summary = await fill(line => add(JSON.stringify(line)))
     const end = JSON.stringify(summary)
-    await say(`${END}${end},"sha256":"${hash.update(end).digest('hex')}"}`)
+    await writeLine(`${END}${end},"sha256":"${hash.update(end).digest('hex')}"}`)
     return summary
   }
-  return path === '-' ? write(text => context.say(text)) : intoFile(path, write)
+  return path === '-' ? write(text => context.print(text)) : writeAtomically(path, write)
 }
 
-async function intoFile<T>(
+async function writeAtomically<T>(
   given: string,
-  write: (say: (text: string) => Promise<void>) => Promise<T>,
+  write: (writeLine: (text: string) => Promise<void>) => Promise<T>,
 ): Promise<T> {
   const failed = (error: Error): never => {
     throw new CliError(EXIT.failed, 'STORE_FAILED', `Cannot write the backup ${given}: ${error.message}`)
   }
   const path = await realpath(given).catch(() => given)
   if ((await stat(path).catch(() => undefined))?.isFile() === false)
-    throw wrongUse(`${given} is not a regular file. Pass a file path, or - for stdout.`)
+    throw usageError(`${given} is not a regular file. Pass a file path, or - for stdout.`)
   const partial = `${path}.${randomBytes(4).toString('hex')}.partial`
   const file = await open(partial, 'wx', 0o600).catch(failed)
   try {
-    let held = ''
+    let buffered = ''
     const flush = async (): Promise<void> => {
-      await file.writeFile(held).catch(failed)
-      held = ''
+      await file.writeFile(buffered).catch(failed)
+      buffered = ''
     }
     const result = await write(async text => {
-      held += `${text}\n`
-      if (held.length >= CHUNK_BYTES) await flush()
+      buffered += `${text}\n`
+      if (buffered.length >= CHUNK_BYTES) await flush()
     })
     await flush()
     await file.sync().catch(failed)
@@ -148,22 +148,23 @@ async function intoFile<T>(
  * restore.
  */
 export async function openBackup(context: CommandContext, path: string): Promise<Backup> {
-  const chunks = await sourceOf(context, path)
+  const chunks = await openSource(context, path)
   const name = path === '-' ? 'The backup on stdin' : `The backup ${path}`
   const hash = createHash('sha256')
   let last: Buffer | undefined
-  for await (const line of linesOf(chunks())) {
-    if (last === undefined) checkHead(line, path)
+  for await (const line of splitLines(chunks())) {
+    if (last === undefined) checkHeader(line, path)
     else hash.update(last)
     last = line
   }
   const [, end, sum] = /^\{"end":(.*),"sha256":"([0-9a-f]{64})"\}\n$/s.exec(last?.toString() ?? '') ?? []
-  if (end === undefined) throw broken(`${name} is damaged: ${faultOfEnd(last?.toString() ?? '')}`)
-  if (hash.update(end).digest('hex') !== sum) throw broken(`${name} does not match its checksum`)
+  if (end === undefined)
+    throw corruptBackupError(`${name} is damaged: ${describeBadEnding(last?.toString() ?? '')}`)
+  if (hash.update(end).digest('hex') !== sum) throw corruptBackupError(`${name} does not match its checksum`)
   return {
     summary: JSON.parse(end) as BackupSummary,
     async *lines() {
-      for await (const line of linesOf(chunks())) {
+      for await (const line of splitLines(chunks())) {
         const text = line.toString()
         if (text.startsWith(END)) return
         if (!text.startsWith(HEAD)) yield JSON.parse(text) as BackupLine
@@ -177,10 +178,10 @@ export async function openBackup(context: CommandContext, path: string): Promise
   }
 }
 
-function checkHead(line: Buffer, path: string): void {
+function checkHeader(line: Buffer, path: string): void {
   const text = line.toString('latin1', 0, 100)
   if (!text.startsWith(HEAD) && !HEAD.startsWith(text))
-    throw wrongUse(
+    throw usageError(
       `${path} is not a Carillon backup. If the file is compressed, decompress it first. To load an export, use \`carillon schedule --file\`.`,
     )
   const format = Number.parseInt(text.slice(HEAD.length), 10)
@@ -192,30 +193,30 @@ function checkHead(line: Buffer, path: string): void {
     )
 }
 
-function faultOfEnd(last: string): string {
+function describeBadEnding(last: string): string {
   if (last.endsWith('\r\n'))
     return 'its line endings were converted to CRLF (convert them back with `tr -d "\\r"`)'
   return last === '\n' ? 'an empty line was appended to the file' : 'the file is truncated'
 }
 
-function broken(why: string): CliError {
+function corruptBackupError(why: string): CliError {
   return new CliError(EXIT.failed, 'STORE_CORRUPT', `${why}. Nothing was restored.`)
 }
 
 type Chunks = AsyncIterable<Buffer> | Iterable<Buffer>
 
-async function sourceOf(context: CommandContext, path: string): Promise<() => Chunks> {
+async function openSource(context: CommandContext, path: string): Promise<() => Chunks> {
   if (path === '-') {
-    const bytes = await context.readInput('the backup')
+    const bytes = await context.readStdin('the backup')
     return () => [bytes]
   }
   const failed = (error: unknown): never => {
-    throw unreadable(error, path, 'the backup')
+    throw unreadableFileError(error, path, 'the backup')
   }
   if (!(await stat(path).catch(failed)).isFile())
-    throw wrongUse(`${path} is not a regular file. Pass a file path, or - for stdin.`)
+    throw usageError(`${path} is not a regular file. Pass a file path, or - for stdin.`)
   const file = await open(path, 'r').catch(failed)
-  context.atEnd(() => file.close())
+  context.addCleanup(() => file.close())
   return () => chunksOf(file, failed)
 }
 
@@ -229,7 +230,7 @@ async function* chunksOf(file: FileHandle, failed: (error: unknown) => never): A
 }
 
 /** Yields lines including their terminators. Node's readline would also split at U+2028, which JSON does not escape. */
-async function* linesOf(chunks: Chunks): AsyncGenerator<Buffer> {
+async function* splitLines(chunks: Chunks): AsyncGenerator<Buffer> {
   let parts: Buffer[] = []
   for await (const chunk of chunks) {
     let from = 0

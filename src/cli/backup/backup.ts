@@ -3,26 +3,26 @@
  * history. Finished tasks are included while they are retained.
  */
 
-import { placeFrom } from '../../engine/store/history/past-run.ts'
+import { decodePosition } from '../../engine/store/history/past-run.ts'
 import { isCarillonError } from '../../errors.ts'
 import { fromBase64 } from '../../lib/bytes.ts'
-import { pages } from '../../model/task/options/run-filter.ts'
+import { paginate } from '../../model/task/options/run-filter.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import type { BackupCut } from '../../model/wire/backup.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
-import { counted, EXIT, wrongUse } from '../arguments.ts'
+import { EXIT, pluralize, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { RemoteNode } from '../remote.ts'
 import { type BackupLine, type BackupSummary, writeBackup } from './backup-file.ts'
-import { linesOfCut, linesOfListing } from './task-lines.ts'
+import { linesOfListing, linesOfSnapshot } from './task-lines.ts'
 
 type Add = (line: BackupLine) => Promise<void>
 
 /** The target length of a run history line, in characters. A restore sends each line as one request. */
 const LINE_LENGTH = 1_000_000
-const SUCCESSES_AT_ONCE = 2000
-const NAMED_MAX = 5
+const SUCCESSES_PER_LINE = 2000
+const LISTED_NAMES_MAX = 5
 /**
  * The maximum number of backup attempts. A retry is needed when a node fails or restarts, because it loses its
  * snapshot.
@@ -31,12 +31,12 @@ const ATTEMPTS = 4
 
 export async function backup(context: CommandContext, [path = '']: readonly string[]): Promise<number> {
   if (path === '-' && context.json)
-    throw wrongUse('--json cannot be used when the backup is written to stdout. Pass a file path.')
+    throw usageError('--json cannot be used when the backup is written to stdout. Pass a file path.')
   const node = await findNode(context)
   const summary = await writeWithRetries(context, node, path)
-  warnOfGaps(context, summary)
-  if (context.json) await context.data({ file: path, ...summary })
-  else if (path !== '-') await context.say(`${path} contains ${contentText(summary)}`)
+  warnIfIncomplete(context, summary)
+  if (context.json) await context.printJson({ file: path, ...summary })
+  else if (path !== '-') await context.print(`${path} contains ${contentText(summary)}`)
   return EXIT.done
 }
 
@@ -50,8 +50,8 @@ async function writeWithRetries(
     let canRetry = attempt < ATTEMPTS
     try {
       const before = await node.status()
-      cut = await openCut(node)
-      if (canRetry && !mayLack(before) && inDoubtOf(cut).length > 0) continue
+      cut = await openSnapshot(node)
+      if (canRetry && !mayBeMissingWrites(before) && inDoubtOf(cut).length > 0) continue
       // Lines on stdout can't be taken back.
       if (path === '-') canRetry = false
       return await writeBackup(context, path, add => addAll(context, node, add, before, cut))
@@ -68,7 +68,7 @@ async function writeWithRetries(
  * Returns undefined if a node's version does not support snapshots. The called node then lacks the route (NOT_FOUND) or
  * reports an older member (CONFLICT).
  */
-async function openCut(node: RemoteNode): Promise<BackupCut | undefined> {
+async function openSnapshot(node: RemoteNode): Promise<BackupCut | undefined> {
   try {
     return await node.openBackup()
   } catch (error) {
@@ -89,9 +89,9 @@ async function addAll(
   cut: BackupCut | undefined,
 ): Promise<BackupSummary> {
   const hasHistory = !context.flags.has('--without-history')
-  const isUnsure = [before, await node.status()].some(mayLack)
+  const isUnsure = [before, await node.status()].some(mayBeMissingWrites)
   let [tasks, runs] = [0, 0]
-  for await (const line of cut === undefined ? linesOfListing(node) : linesOfCut(node, cut)) {
+  for await (const line of cut === undefined ? linesOfListing(node) : linesOfSnapshot(node, cut)) {
     if ('history' in line && !hasHistory) continue
     if ('history' in line) runs += line.history.runs.length
     if ('task' in line) tasks++
@@ -102,7 +102,10 @@ async function addAll(
   const calendars = await node.calendars.list()
   for (const { name, tz, dates, hours } of calendars) await add({ calendar: name, tz, dates, hours })
   if (hasHistory) runs += await addHistory(node, add, cut)
-  const [alerts, keys] = await Promise.all([namesOf(node.alerts.list()), namesOf(node.keys.list())])
+  const [alerts, keys] = await Promise.all([
+    namesIfPermitted(node.alerts.list()),
+    namesIfPermitted(node.keys.list()),
+  ])
   return {
     ...{ began: before.now, at, tasks, calendars: calendars.length, runs, alerts, keys },
     ...{ isConsistent: cut !== undefined, inDoubt: inDoubtOf(cut), isUnsure, torn: [], chains: [] },
@@ -114,10 +117,10 @@ export function contentText({
   calendars,
   runs,
 }: Pick<BackupSummary, 'tasks' | 'calendars' | 'runs'>): string {
-  return `${counted(tasks, 'task')}, ${counted(calendars, 'calendar')} and ${counted(runs, 'past run')}`
+  return `${pluralize(tasks, 'task')}, ${pluralize(calendars, 'calendar')} and ${pluralize(runs, 'past run')}`
 }
 
-export function warnOfGaps(context: CommandContext, summary: BackupSummary): void {
+export function warnIfIncomplete(context: CommandContext, summary: BackupSummary): void {
   const { torn, chains = [], inDoubt = [], isUnsure, isConsistent } = summary
   const advice = 'Run `carillon freeze` before a backup to get a consistent snapshot.'
   if (isUnsure === true)
@@ -130,23 +133,23 @@ export function warnOfGaps(context: CommandContext, summary: BackupSummary): voi
     )
   if (inDoubt.length > 0)
     context.warn(
-      `carillon: Some tasks created by run.schedule() were still being sent to another node when the backup was made (${firstOf(inDoubt)}). They are in the backup, but may already have run. Make a new backup once all nodes are reachable.`,
+      `carillon: Some tasks created by run.schedule() were still being sent to another node when the backup was made (${abbreviateList(inDoubt)}). They are in the backup, but may already have run. Make a new backup once all nodes are reachable.`,
     )
   if (torn.length > 0)
     context.warn(
-      `carillon: The backup is missing child tasks that started or finished while it was being made. After a restore, ${counted(torn.length, 'task')} would wait for them forever (${firstOf(torn)}). ${advice}`,
+      `carillon: The backup is missing child tasks that started or finished while it was being made. After a restore, ${pluralize(torn.length, 'task')} would wait for them forever (${abbreviateList(torn)}). ${advice}`,
     )
   if (chains.length > 0)
     context.warn(
-      `carillon: Handlers created follow-up tasks faster than the backup could read them (${firstOf(chains)}). These tasks may be missing or duplicated in the backup. ${advice}`,
+      `carillon: Handlers created follow-up tasks faster than the backup could read them (${abbreviateList(chains)}). These tasks may be missing or duplicated in the backup. ${advice}`,
     )
 }
 
-export function firstOf(names: readonly string[]): string {
-  return `${names.slice(0, NAMED_MAX).join(', ')}${names.length > NAMED_MAX ? ', ...' : ''}`
+export function abbreviateList(names: readonly string[]): string {
+  return `${names.slice(0, LISTED_NAMES_MAX).join(', ')}${names.length > LISTED_NAMES_MAX ? ', ...' : ''}`
 }
 
-function mayLack({ mesh }: StatusView): boolean {
+function mayBeMissingWrites({ mesh }: StatusView): boolean {
   return (mesh?.ranges.belowQuorum ?? 0) + (mesh?.ranges.unsure ?? 0) > 0
 }
 
@@ -157,19 +160,19 @@ function mayLack({ mesh }: StatusView): boolean {
 async function addHistory(node: RemoteNode, add: Add, cut: BackupCut | undefined): Promise<number> {
   const cutAt = new Map(cut?.snapshots.flatMap(({ ranges, at }) => ranges.map(range => [range, at] as const)))
   const isBeforeCut = ([, place]: CopiedRuns['runs'][number]): boolean => {
-    const { range, endedAt } = placeFrom(fromBase64(place))
+    const { range, endedAt } = decodePosition(fromBase64(place))
     return Math.floor(endedAt) <= (cutAt.get(range) ?? endedAt)
   }
   const addPart = (part: Partial<CopiedRuns>): Promise<void> =>
     add({ history: { runs: [], starts: {}, counts: [], ...part, after: null } })
   let count = 0
-  for await (const page of pages(after => node.copyHistory(after))) {
+  for await (const page of paginate(after => node.copyHistory(after))) {
     const { starts, counts, successes = [] } = page
     const runs = page.runs.filter(isBeforeCut)
     // Keep all ranges of an hour on one line, so that a mesh with fewer ranges can sum their counts.
     for (const hour of Map.groupBy(counts, ([hour]) => hour).values()) await addPart({ counts: hour })
-    for (let from = 0; from < successes.length; from += SUCCESSES_AT_ONCE)
-      await addPart({ successes: successes.slice(from, from + SUCCESSES_AT_ONCE) })
+    for (let from = 0; from < successes.length; from += SUCCESSES_PER_LINE)
+      await addPart({ successes: successes.slice(from, from + SUCCESSES_PER_LINE) })
     let [from, length] = [0, 0]
     for (const [i, [, place, value, notes]] of runs.entries()) {
       length += place.length + value.length + notes.length
@@ -183,7 +186,9 @@ async function addHistory(node: RemoteNode, add: Add, cut: BackupCut | undefined
 }
 
 /** Returns no names if listing is forbidden, so that a read-only access key can still make a backup. */
-export async function namesOf(listed: Promise<ReadonlyArray<{ readonly name: string }>>): Promise<string[]> {
+export async function namesIfPermitted(
+  listed: Promise<ReadonlyArray<{ readonly name: string }>>,
+): Promise<string[]> {
   try {
     return (await listed).map(({ name }) => name)
   } catch (error) {

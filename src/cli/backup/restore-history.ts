@@ -3,7 +3,7 @@
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { RequestTooLarge } from '../../http/foreign-answers.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
-import { counted } from '../arguments.ts'
+import { pluralize } from '../arguments.ts'
 import type { RemoteNode } from '../remote.ts'
 import type { Backup } from './backup-file.ts'
 
@@ -43,7 +43,7 @@ export async function restoreHistory(
   } catch (cause) {
     if (!isCarillonError(cause)) throw cause
     // The tasks are already running, so the error must not read as if nothing had changed.
-    const message = `The command restored ${counted(taskCount, 'task')}, but only part of the run history. Repeat the restore to add the rest. Cause: ${cause.message}`
+    const message = `The command restored ${pluralize(taskCount, 'task')}, but only part of the run history. Repeat the restore to add the rest. Cause: ${cause.message}`
     throw new CarillonError(cause.code, message, { cause })
   }
   return omitted

@@ -11,10 +11,10 @@
 import { isCarillonError } from '../../errors.ts'
 import { HISTORY_ROLE, IMPORT_ROLE } from '../../http/contract.ts'
 import { printable } from '../../lib/text.ts'
-import { TASK_ENDS, type TaskState } from '../../model/task/states.ts'
+import { FINAL_TASK_STATES, type TaskState } from '../../model/task/states.ts'
 import type { Inbox } from '../../model/wire/backup.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
-import { counted, EXIT } from '../arguments.ts'
+import { EXIT, pluralize } from '../arguments.ts'
 import { warnIfFrozen } from '../commands/freeze.ts'
 import { addCalendars, type CalendarLine } from '../commands/schedule.ts'
 import type { CommandContext } from '../context.ts'
@@ -24,7 +24,7 @@ import { type RemoteNode, scheduleAll } from '../remote.ts'
 import { requireRole } from '../require-role.ts'
 import { tableLines } from '../table.ts'
 import { instantText, relativeText } from '../texts.ts'
-import { contentText, firstOf, namesOf, warnOfGaps } from './backup.ts'
+import { abbreviateList, contentText, namesIfPermitted, warnIfIncomplete } from './backup.ts'
 import { type Backup, openBackup, type TaskLine } from './backup-file.ts'
 import { restoreHistory } from './restore-history.ts'
 
@@ -43,7 +43,7 @@ interface Plan {
   readonly atOnce: ReadonlyArray<{ readonly id: string; readonly name: string } & TaskLine['starts'][number]>
 }
 
-const WHY: Readonly<Record<TaskLine['starts'][number]['why'], string>> = {
+const START_REASONS: Readonly<Record<TaskLine['starts'][number]['why'], string>> = {
   running: 'was running',
   due: 'is due',
   retry: 'retry is due',
@@ -51,27 +51,27 @@ const WHY: Readonly<Record<TaskLine['starts'][number]['why'], string>> = {
   instant: 'missed an occurrence',
 }
 const SHOWN_MAX = 20
-const CHUNK = 500
-const CHUNK_LENGTH = 2_000_000
+const BATCH_TASKS_MAX = 500
+const BATCH_LENGTH_MAX = 2_000_000
 /** The duration of each freeze. The mesh stays frozen for up to this long if the restore fails or is killed. */
 const FREEZE_MS = 120_000
-const FREEZE_AGAIN_MS = 20_000
-const SUBSCRIBE_MS = 10_000
-const FREEZE_WHY = 'a backup is restored'
+const FREEZE_RENEWAL_MS = 20_000
+const SUBSCRIBE_TIMEOUT_MS = 10_000
+const FREEZE_REASON = 'a backup is restored'
 
 export async function restore(context: CommandContext, [path = '']: readonly string[]): Promise<number> {
   const { flags } = context
   const backup = await openBackup(context, path)
   const { summary } = backup
   const node = await findNode(context)
-  const plan = await planOf(backup, node, context.now)
+  const plan = await planRestore(backup, node, context.now)
   const { known, unpaused, states, atOnce } = plan
-  const told = { backup: summary, known: [...known], unpaused, states, atOnce }
-  await tellPlan(context, backup, plan)
-  warnOfGaps(context, summary)
+  const report = { backup: summary, known: [...known], unpaused, states, atOnce }
+  await printPlan(context, backup, plan)
+  warnIfIncomplete(context, summary)
   if (unpaused.length > 0)
     context.warn(
-      `carillon: These tasks are paused in the backup, but already exist here and are not paused: ${firstOf(unpaused)}. Use \`carillon pause\` to pause them.`,
+      `carillon: These tasks are paused in the backup, but already exist here and are not paused: ${abbreviateList(unpaused)}. Use \`carillon pause\` to pause them.`,
     )
   const isDry = flags.has('--dry-run')
   const hasHistory = plan.hasHistory && !flags.has('--without-history')
@@ -86,7 +86,7 @@ export async function restore(context: CommandContext, [path = '']: readonly str
       )
   }
   if (isDry || (atOnce.length > 0 && !flags.has('--yes'))) {
-    if (context.json) await context.data({ ...told, restored: null })
+    if (context.json) await context.printJson({ ...report, restored: null })
     if (isDry) return EXIT.done
     context.warn(
       'carillon: Nothing was restored because some tasks would run immediately. Pass --yes to allow this.',
@@ -98,8 +98,10 @@ export async function restore(context: CommandContext, [path = '']: readonly str
   const tasks = summary.tasks - known.size - new Set(refused.map(({ id }) => id)).size
   const omitted = hasHistory ? await restoreHistory(node, backup, tasks) : { runs: summary.runs }
   const restored = { tasks, runs: Math.max(0, summary.runs - omitted.runs) }
-  if (context.json) await context.data({ ...told, restored, refused })
-  await context.tell(`restored ${counted(restored.tasks, 'task')} and ${counted(restored.runs, 'past run')}`)
+  if (context.json) await context.printJson({ ...report, restored, refused })
+  await context.printUnlessJson(
+    `restored ${pluralize(restored.tasks, 'task')} and ${pluralize(restored.runs, 'past run')}`,
+  )
   for (const { id, message } of refused.slice(0, SHOWN_MAX))
     context.warn(`carillon: Task ${id} was rejected: ${message}`)
   if (refused.length > SHOWN_MAX)
@@ -118,9 +120,9 @@ function isEmpty({ runs, counts, successes = [] }: CopiedRuns): boolean {
   return runs.length + counts.length + successes.length === 0
 }
 
-async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number): Promise<Plan> {
-  const there = new Map<string, TaskState>()
-  for await (const { id, state } of node.tasks({ whole: true })) there.set(id, state)
+async function planRestore({ summary, lines }: Backup, node: RemoteNode, now: number): Promise<Plan> {
+  const existing = new Map<string, TaskState>()
+  for await (const { id, state } of node.tasks({ whole: true })) existing.set(id, state)
   // Read the runs after the tasks, so that a task that finishes in between appears in at least one list.
   const ran = new Set<string>()
   const since = Math.floor(summary.began ?? summary.at)
@@ -140,10 +142,11 @@ async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number)
     if ('inbox' in line) inboxes.push(line)
     if (!('task' in line)) continue
     const { id, name } = line.task
-    if (there.has(id) || ran.has(`${id} ${line.instant}`)) {
+    if (existing.has(id) || ran.has(`${id} ${line.instant}`)) {
       known.add(id)
-      const state = there.get(id) ?? 'paused'
-      if (line.state === 'paused' && state !== 'paused' && !TASK_ENDS.includes(state)) unpaused.push(id)
+      const state = existing.get(id) ?? 'paused'
+      if (line.state === 'paused' && state !== 'paused' && !FINAL_TASK_STATES.includes(state))
+        unpaused.push(id)
       continue
     }
     states[line.state] = (states[line.state] ?? 0) + 1
@@ -156,7 +159,7 @@ async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number)
   }
   for (const { inbox, of: id } of inboxes) {
     const task = waiting.get(id)
-    if (task === undefined || !wakes(inbox, task.awaited)) continue
+    if (task === undefined || !wouldWake(inbox, task.awaited)) continue
     atOnce.push({ id, name: task.name, why: 'wakes', at: summary.at })
     waiting.delete(id)
   }
@@ -172,35 +175,37 @@ async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number)
 }
 
 /** Returns true if the pending messages would wake the task. `awaited` is the number of its `when` dependencies. */
-function wakes({ notices = [], when }: Inbox, awaited: number | undefined): boolean {
+function wouldWake({ notices = [], when }: Inbox, awaited: number | undefined): boolean {
   return (
     notices.some(({ kind }) => kind !== 'sweep') ||
     (when !== undefined && when.completions.length === awaited)
   )
 }
 
-async function tellPlan(context: CommandContext, { summary }: Backup, plan: Plan): Promise<void> {
+async function printPlan(context: CommandContext, { summary }: Backup, plan: Plan): Promise<void> {
   const { now, zone, width } = context
   const { known, states, atOnce } = plan
-  await context.tell(
+  await context.printUnlessJson(
     `backup verified, created ${instantText(summary.at, now, zone)}: ${contentText(summary)}`,
   )
   const byState = Object.entries(states).map(([state, count]) => `${count} ${state}`)
-  await context.tell(`to restore: ${byState.join(', ') || 'no tasks'}`)
+  await context.printUnlessJson(`to restore: ${byState.join(', ') || 'no tasks'}`)
   if (known.size > 0)
-    await context.tell(`skipped: ${counted(known.size, 'task')} (already present or completed here)`)
-  if (atOnce.length === 0) return context.tell('No tasks would run immediately.')
-  await context.tell(`${counted(atOnce.length, 'task')} would run immediately:`)
+    await context.printUnlessJson(
+      `skipped: ${pluralize(known.size, 'task')} (already present or completed here)`,
+    )
+  if (atOnce.length === 0) return context.printUnlessJson('No tasks would run immediately.')
+  await context.printUnlessJson(`${pluralize(atOnce.length, 'task')} would run immediately:`)
   const rows = atOnce
     .slice(0, SHOWN_MAX)
-    .map(({ id, name, why, at }) => [id, name, WHY[why], relativeText(at, now)])
+    .map(({ id, name, why, at }) => [id, name, START_REASONS[why], relativeText(at, now)])
   const columns = [{ title: 'ID', yields: 1 }, { title: 'NAME' }, { title: 'REASON' }, { title: 'SINCE' }]
-  await context.tell(tableLines(columns, rows, width).join('\n'))
+  await context.printUnlessJson(tableLines(columns, rows, width).join('\n'))
   if (atOnce.length <= SHOWN_MAX) return
   const byName = [...Map.groupBy(atOnce, ({ name }) => name)].map(
     ([name, { length }]) => `${length} for ${name}`,
   )
-  await context.tell(
+  await context.printUnlessJson(
     `and ${atOnce.length - SHOWN_MAX} more (use --json to list all). Totals by handler: ${printable(byName.join(', '))}`,
   )
 }
@@ -213,7 +218,7 @@ async function restoreTasks(
   { known, inboxes }: Plan,
 ): Promise<ReadonlyArray<{ readonly id: string; readonly message: string }>> {
   if (summary.tasks === known.size && inboxes.length === 0) return []
-  const freeze = await holdStill(context, node)
+  const freeze = await createRestoreFreeze(context, node)
   const bar = new ProgressBar(context, 'restoring', summary.tasks - known.size)
   const refused: Array<{ id: string; message: string }> = []
   let chunk: Array<{ readonly id: string; readonly task: object }> = []
@@ -232,7 +237,7 @@ async function restoreTasks(
   }
   const add = async (id: string, task: object): Promise<void> => {
     length += JSON.stringify(task).length
-    if (chunk.push({ id, task }) === CHUNK || length >= CHUNK_LENGTH) await send()
+    if (chunk.push({ id, task }) === BATCH_TASKS_MAX || length >= BATCH_LENGTH_MAX) await send()
   }
   /** These tasks act on other tasks as soon as they exist, even in a frozen mesh. */
   const dependents: Array<TaskLine['task']> = []
@@ -283,7 +288,7 @@ async function restoreInbox(
 
 /** A task with `when` misses completions until the awaited tasks know of it, so the mesh stays frozen until then. */
 async function untilSubscribed(context: CommandContext, node: RemoteNode, id: string): Promise<void> {
-  const until = context.now + SUBSCRIBE_MS
+  const until = context.now + SUBSCRIBE_TIMEOUT_MS
   while ((await node.task(id))?.isUntold === true) {
     if (context.now >= until)
       return context.warn(
@@ -294,26 +299,26 @@ async function untilSubscribed(context: CommandContext, node: RemoteNode, id: st
 }
 
 /** Keeps the mesh frozen during the restore. A freeze that the user started is neither extended nor ended. */
-async function holdStill(
+async function createRestoreFreeze(
   context: CommandContext,
   node: RemoteNode,
 ): Promise<{ renew(): Promise<void>; end(): Promise<void> }> {
-  let own: number | undefined
-  let lookedAt = Number.NEGATIVE_INFINITY
+  let ownExpiry: number | undefined
+  let checkedAt = Number.NEGATIVE_INFINITY
   return {
     async renew() {
-      if (context.now - lookedAt < FREEZE_AGAIN_MS) return
-      lookedAt = context.now
+      if (context.now - checkedAt < FREEZE_RENEWAL_MS) return
+      checkedAt = context.now
       const { freeze } = await node.frozen()
       // A freeze with the restore's own reason may be left over from an earlier restore, so it can be replaced.
-      if (freeze !== null && freeze.why !== FREEZE_WHY) return
-      if (freeze !== null && own !== undefined && freeze.until !== own) return
-      own = (await node.freeze({ for: FREEZE_MS, why: FREEZE_WHY, wait: false })).until
+      if (freeze !== null && freeze.why !== FREEZE_REASON) return
+      if (freeze !== null && ownExpiry !== undefined && freeze.until !== ownExpiry) return
+      ownExpiry = (await node.freeze({ for: FREEZE_MS, why: FREEZE_REASON, wait: false })).until
     },
     async end() {
       const { freeze } = await node.frozen()
-      if (freeze?.until !== own) return warnIfFrozen(context, freeze === null ? {} : { freeze })
-      if (own !== undefined) await node.thaw()
+      if (freeze?.until !== ownExpiry) return warnIfFrozen(context, freeze === null ? {} : { freeze })
+      if (ownExpiry !== undefined) await node.thaw()
     },
   }
 }
@@ -323,8 +328,8 @@ async function warnOfMissing(context: CommandContext, node: RemoteNode, { summar
     ['alerts', summary.alerts, node.alerts, 'alert set'],
     ['access keys', summary.keys, node.keys, 'keys add'],
   ] as const) {
-    const there = names.length === 0 ? [] : await namesOf(listed.list())
-    const missing = names.filter(name => !there.includes(name))
+    const existing = names.length === 0 ? [] : await namesIfPermitted(listed.list())
+    const missing = names.filter(name => !existing.includes(name))
     if (missing.length > 0)
       context.warn(
         `carillon: Backups do not include ${what}, and these are missing here: ${missing.join(', ')}. Recreate them with \`carillon ${command}\`.`,

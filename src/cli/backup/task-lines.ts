@@ -2,27 +2,27 @@
 
 import { isFollowUpId } from '../../model/task/derived-ids.ts'
 import { isNotice } from '../../model/task/notices.ts'
-import { pages } from '../../model/task/options/run-filter.ts'
+import { paginate } from '../../model/task/options/run-filter.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
-import { awaitedOf } from '../../model/task/when.ts'
+import { dependencyIdsOf } from '../../model/task/when.ts'
 import type { BackupCut, BackupPage, BackupTask } from '../../model/wire/backup.ts'
-import { withPieces } from '../commands/export.ts'
+import { exportWithChunks } from '../commands/export.ts'
 import type { RemoteNode } from '../remote.ts'
 import type { BackupLine, TaskLine } from './backup-file.ts'
 
 /** A restore sends each line of last runs as one request, so the lines must stay small. */
 const LAST_RUNS_PER_LINE = 10
 
-export async function* linesOfCut(node: RemoteNode, cut: BackupCut): AsyncGenerator<BackupLine> {
+export async function* linesOfSnapshot(node: RemoteNode, cut: BackupCut): AsyncGenerator<BackupLine> {
   const delivered = new Set<string>()
   const undelivered = new Map<string, BackupTask>()
   const waiting: BackupTask[] = []
   const notices: Array<BackupPage['notices'][number]> = []
   const completions: Array<BackupPage['completions'][number]> = []
   for (const { node: owner } of cut.snapshots) {
-    const readPiece = async (piece: string): Promise<TaskView | null> =>
+    const readChunk = async (piece: string): Promise<TaskView | null> =>
       (await node.readBackup(cut.id, { node: owner, piece })).tasks[0]?.view ?? null
-    for await (const page of pages(after => node.readBackup(cut.id, { node: owner, after }))) {
+    for await (const page of paginate(after => node.readBackup(cut.id, { node: owner, after }))) {
       for (const task of page.tasks) {
         const { id } = task.view
         if (task.isUndelivered === true) {
@@ -31,7 +31,7 @@ export async function* linesOfCut(node: RemoteNode, cut: BackupCut): AsyncGenera
         }
         if (isFollowUpId(id)) delivered.add(id)
         if (task.lifeMin !== undefined) waiting.push(task)
-        yield* linesOfTask({ task: readPiece }, task)
+        yield* linesOfTask({ task: readChunk }, task)
       }
       notices.push(...page.notices)
       completions.push(...page.completions)
@@ -45,7 +45,7 @@ export async function* linesOfCut(node: RemoteNode, cut: BackupCut): AsyncGenera
   for (const [id, task] of undelivered) if (!delivered.has(id)) yield* linesOfTask(node, task)
   for (const { to, notice } of notices) yield { inbox: { notices: [notice] }, of: to }
   const byTask = Map.groupBy(completions, ({ to }) => to)
-  for (const task of waiting) yield* collectedBy(task, byTask.get(task.view.id) ?? [])
+  for (const task of waiting) yield* completionLines(task, byTask.get(task.view.id) ?? [])
 }
 
 /** The fallback for nodes that do not support snapshots. Each task is read at a different time. */
@@ -55,10 +55,10 @@ export async function* linesOfListing(node: RemoteNode): AsyncGenerator<BackupLi
 }
 
 /** Like the engine, keeps only the latest completion of each awaited task. */
-function collectedBy({ view, lifeMin = 0 }: BackupTask, all: BackupPage['completions']): BackupLine[] {
+function completionLines({ view, lifeMin = 0 }: BackupTask, all: BackupPage['completions']): BackupLine[] {
   const { id, createdAt, lastAt, schedule } = view
   const newestFirst = all.filter(({ life }) => life >= lifeMin).sort((a, b) => b.at - a.at)
-  const completions = (awaitedOf(schedule) ?? [])
+  const completions = (dependencyIdsOf(schedule) ?? [])
     .flatMap(awaited => newestFirst.find(({ from }) => from === awaited) ?? [])
     .map(({ from, at }) => ({ from, at }))
   return completions.length === 0 ? [] : [{ inbox: { when: { createdAt, lastAt, completions } }, of: id }]
@@ -71,7 +71,7 @@ async function* linesOfTask(
   const { id, record } = view
   // Without a record, `paused` makes the line count as exported, so the task keeps its id.
   const fields = { id, ...(record === undefined && { paused: view.state === 'paused' }) }
-  for await (const line of withPieces(pieces, view))
+  for await (const line of exportWithChunks(pieces, view))
     yield line.id === id ? { ...lineOf(view, { ...line, ...fields }), isRestart } : { piece: line, of: id }
 }
 

@@ -11,13 +11,13 @@ import { instantText } from '../texts.ts'
 export async function add(context: CommandContext, [name = '']: readonly string[]): Promise<number> {
   const node = await findNode(context)
   const { flags } = context
-  const made = await node.keys.add({
+  const created = await node.keys.add({
     name,
     role: flags.text<Role>('--role') ?? 'viewer',
     ttl: flags.text('--ttl'),
   })
-  if (context.json) await context.data(made)
-  else await context.say(made.key)
+  if (context.json) await context.printJson(created)
+  else await context.print(created.key)
   return EXIT.done
 }
 
@@ -31,9 +31,9 @@ const COLUMNS = [
 export async function ls(context: CommandContext): Promise<number> {
   const keys = await (await findNode(context)).keys.list()
   const { now, zone } = context
-  if (context.json) await context.data(keys)
+  if (context.json) await context.printJson(keys)
   else if (keys.length === 0)
-    await context.say('No access keys. Create one with `carillon keys add NAME --role viewer`.')
+    await context.print('No access keys. Create one with `carillon keys add NAME --role viewer`.')
   else {
     const rows = keys.map(({ name, role, createdAt, endsAt }) => [
       name,
@@ -41,7 +41,7 @@ export async function ls(context: CommandContext): Promise<number> {
       instantText(createdAt, now, zone),
       endsAt === null ? 'never' : instantText(endsAt, now, zone),
     ])
-    for (const line of tableLines(COLUMNS, rows, context.width)) await context.say(line)
+    for (const line of tableLines(COLUMNS, rows, context.width)) await context.print(line)
   }
   return EXIT.done
 }
@@ -52,8 +52,8 @@ export async function revoke(context: CommandContext, names: readonly string[]):
   for (const name of names) {
     const revoked = await node.keys.revoke(name)
     if (!revoked) exit = EXIT.failed
-    if (context.json) await context.data({ name, revoked })
-    else if (revoked) await context.say(`revoked ${name}`)
+    if (context.json) await context.printJson({ name, revoked })
+    else if (revoked) await context.print(`revoked ${name}`)
     else context.warn(`carillon: Access key ${name} was not found. List keys with \`carillon keys ls\`.`)
   }
   return exit

@@ -3,48 +3,48 @@
 import { printable } from '../../lib/text.ts'
 import { SKIPPED_TEXT } from '../../model/task/schedule/calendars/exceptions.ts'
 import { type BackfillView, backfillTagOf } from '../../model/task/views.ts'
-import { counted, EXIT, given, wrongUse } from '../arguments.ts'
+import { EXIT, omitUndefined, pluralize, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { instantOf, lastInstantOf } from '../instants.ts'
+import { parseEndTimeArg, parseTimeArg } from '../instants.ts'
 import { outcomeText, paintState, waitMaxOf } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
-import { lengthText, wallText } from '../texts.ts'
+import { formatDuration, wallText } from '../texts.ts'
 import { warnIfFrozen } from './freeze.ts'
 
-type Instants = BackfillView['instants']
+type Occurrences = BackfillView['instants']
 
 /** The maximum number of lines to print. A longer list is shortened in the middle. */
 const SHOWN_MAX = 40
-const ONE_WAIT_MS = 20_000
-const EARLY_PAUSE_MS = 50
+const LONG_POLL_MS = 20_000
+const POLL_PAUSE_MS = 50
 
 export async function backfill(context: CommandContext, [id = '']: readonly string[]): Promise<number> {
   const { flags, now } = context
   if (!flags.has('--since'))
-    throw wrongUse(`--since is required. Example: carillon backfill ${id} --since 7d --dry-run`)
+    throw usageError(`--since is required. Example: carillon backfill ${id} --since 7d --dry-run`)
   const dryRun = flags.has('--dry-run')
-  if (dryRun && flags.has('--wait')) throw wrongUse('--wait cannot be combined with --dry-run.')
+  if (dryRun && flags.has('--wait')) throw usageError('--wait cannot be combined with --dry-run.')
   const concurrency = flags.number('--concurrency', 1, 1000)
   const node = await findNode(context)
   const schedule = (await node.task(id))?.schedule
   const zone = (schedule !== undefined && 'tz' in schedule ? schedule.tz : undefined) ?? context.zone
   const past = { now, zone, side: 'past' } as const
-  const since = flags.read('--since', (text, flag) => instantOf(text, flag, past)) ?? now
-  const until = flags.read('--until', (text, flag) => lastInstantOf(text, flag, { ...past, since }))
-  if (since > now) throw wrongUse('--since is in the future. A backfill can only run past occurrences.')
-  if (until !== undefined && until < since) throw wrongUse('--until must not be earlier than --since.')
+  const since = flags.read('--since', (text, flag) => parseTimeArg(text, flag, past)) ?? now
+  const until = flags.read('--until', (text, flag) => parseEndTimeArg(text, flag, { ...past, since }))
+  if (since > now) throw usageError('--since is in the future. A backfill can only run past occurrences.')
+  if (until !== undefined && until < since) throw usageError('--until must not be earlier than --since.')
   const key = flags.text('--key')
-  const made = await node.backfill(id, { since, ...given({ until, concurrency, key }), dryRun })
-  if (context.json) await context.data(made)
-  else await tell(context, made, zone)
+  const view = await node.backfill(id, { since, ...omitUndefined({ until, concurrency, key }), dryRun })
+  if (context.json) await context.printJson(view)
+  else await printBackfill(context, view, zone)
   if (!dryRun) warnIfFrozen(context, await node.status())
-  return flags.has('--wait') ? waitForAll(context, node, made.instants, zone) : EXIT.done
+  return flags.has('--wait') ? waitForAll(context, node, view.instants, zone) : EXIT.done
 }
 
-async function tell(context: CommandContext, made: BackfillView, zone: string): Promise<void> {
+async function printBackfill(context: CommandContext, view: BackfillView, zone: string): Promise<void> {
   const { flags } = context
-  const { task, instants, concurrency, leftOut = [] } = made
+  const { task, instants, concurrency, leftOut = [] } = view
   const word = flags.has('--dry-run') ? 'would run' : 'will run'
   const lines = [
     ...leftOut.map(({ at, why }) => ({
@@ -60,15 +60,17 @@ async function tell(context: CommandContext, made: BackfillView, zone: string): 
     .map(({ at, text }) => `${wallText(at, zone)}  ${text}`)
   if (lines.length > SHOWN_MAX)
     lines.splice(SHOWN_MAX / 2, lines.length - SHOWN_MAX, `... ${lines.length - SHOWN_MAX} more`)
-  for (const line of lines) await context.say(line)
+  for (const line of lines) await context.print(line)
   if (leftOut.some(({ why }) => why === SKIPPED_TEXT))
-    await context.tell(
+    await context.printUnlessJson(
       context.paint(
         'dim',
-        context.aimed(`To backfill a skipped day, first run \`carillon skip ${task} DAY --undo\`.`),
+        context.withConnectionFlags(
+          `To backfill a skipped day, first run \`carillon skip ${task} DAY --undo\`.`,
+        ),
       ),
     )
-  if (instants.length === 0) return context.say(`Task ${task} has no occurrences in that period.`)
+  if (instants.length === 0) return context.print(`Task ${task} has no occurrences in that period.`)
   const count = instants.filter(({ state }) => state === 'new').length
   const before = instants.length - count
   const pace = concurrency === 1 ? 'one at a time' : `${concurrency} at a time`
@@ -76,10 +78,10 @@ async function tell(context: CommandContext, made: BackfillView, zone: string): 
     before === 0 ? '' : ` (${before} from an earlier backfill ${before === 1 ? 'is' : 'are'} not repeated)`
   const done = instants.filter(({ state }) => state === 'completed').length
   const again = done === before ? ' Pass a new --key to run them again.' : ''
-  await context.say(
+  await context.print(
     count === 0
       ? `Already backfilled: ${done} of ${before} completed.${again}`
-      : `${counted(count, 'occurrence')} of ${task} (${zone}) ${word}, ${pace}${others}`,
+      : `${pluralize(count, 'occurrence')} of ${task} (${zone}) ${word}, ${pace}${others}`,
   )
   const tag = backfillTagOf(task)
   const hints = [
@@ -93,14 +95,15 @@ async function tell(context: CommandContext, made: BackfillView, zone: string): 
         ]),
     ...(flags.has('--dry-run') ? [] : [`To list the runs: \`carillon runs --tag ${tag}\``]),
   ]
-  for (const hint of hints) await context.tell(context.paint('dim', context.aimed(hint)))
+  for (const hint of hints)
+    await context.printUnlessJson(context.paint('dim', context.withConnectionFlags(hint)))
 }
 
 /** Waits for the runs, oldest first, and prints the outcome of each. */
 async function waitForAll(
   context: CommandContext,
   node: RemoteNode,
-  instants: Instants,
+  instants: Occurrences,
   zone: string,
 ): Promise<number> {
   const maxMs = waitMaxOf(context.flags)
@@ -109,17 +112,17 @@ async function waitForAll(
   for (const { at, id, state } of instants) {
     if (state === 'completed') continue
     for (;;) {
-      const run = await node.endWithin(id, Math.max(0, Math.min(until - context.now, ONE_WAIT_MS)))
+      const run = await node.endWithin(id, Math.max(0, Math.min(until - context.now, LONG_POLL_MS)))
       if (run !== null) {
         if (run.state !== 'completed') exit = EXIT.failed
         const line = `${wallText(at, zone)}  ${paintState(context, run.state)}  ${outcomeText(run, 100)}`
-        await (context.json ? context.data(run) : context.say(line.trimEnd()))
+        await (context.json ? context.printJson(run) : context.print(line.trimEnd()))
         break
       }
-      await context.world.sleep(EARLY_PAUSE_MS)
+      await context.world.sleep(POLL_PAUSE_MS)
       if (context.now < until) continue
       context.warn(
-        `carillon: The backfill did not finish within ${lengthText(maxMs)}. It continues in the background.`,
+        `carillon: The backfill did not finish within ${formatDuration(maxMs)}. It continues in the background.`,
       )
       return EXIT.failed
     }

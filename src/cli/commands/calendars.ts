@@ -3,20 +3,25 @@
 import { isCarillonError } from '../../errors.ts'
 import { nearest } from '../../lib/nearest.ts'
 import { printable, textOfFile } from '../../lib/text.ts'
-import { type CalendarView, endingText, isIcs, spanOf } from '../../model/task/schedule/calendars/calendar.ts'
+import {
+  type CalendarView,
+  calendarExpiryWarning,
+  isIcs,
+  spanOf,
+} from '../../model/task/schedule/calendars/calendar.ts'
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import type { CalendarResult } from '../../model/task/schedule/calendars/report.ts'
 import { checkZone, DAY_MS } from '../../model/task/schedule/zone.ts'
-import { CliError, counted, EXIT, given, jsonOf, wrongUse } from '../arguments.ts'
+import { CliError, EXIT, omitUndefined, parseJsonArg, pluralize, usageError } from '../arguments.ts'
 import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { dayOf, instantOf } from '../instants.ts'
+import { parseDayArg, parseTimeArg } from '../instants.ts'
 import { tableLines } from '../table.ts'
 import { relativeText, wallText, withWallTimes } from '../texts.ts'
 
 /** The maximum number of occurrences or dates that the output lists individually. */
-const NAMED_MAX = 3
+const LISTED_MAX = 3
 const URL_START = /^\w+:\/\//
 
 export async function skip(context: CommandContext, [id = '', ...words]: readonly string[]): Promise<number> {
@@ -32,41 +37,43 @@ export async function skip(context: CommandContext, [id = '', ...words]: readonl
   const tz = flags.text('--tz') ?? ('tz' in task.schedule ? task.schedule.tz : undefined) ?? context.zone
   checkZone(tz)
   const text = words.join(' ')
-  const at = /^(?:next)?$/i.test(text) ? undefined : skippedOf(text, { now, zone: tz, side: 'future' })
+  const at = /^(?:next)?$/i.test(text) ? undefined : parseSkipTarget(text, { now, zone: tz, side: 'future' })
   const undo = flags.has('--undo')
-  const told = await node.skip(id, at, { undo, tz }).catch((error: unknown) => {
+  const result = await node.skip(id, at, { undo, tz }).catch((error: unknown) => {
     throw isCarillonError(error, 'INVALID')
-      ? wrongUse(
+      ? usageError(
           `Cannot skip ${text} (${tz}) for task ${id}: ${withWallTimes(error.message.replace(/^.*?its day: /, ''), tz)}`,
         )
       : error
   })
-  const { instants, nextAt } = told
-  if (context.json) await context.data(told)
+  const { instants, nextAt } = result
+  if (context.json) await context.printJson(result)
   else if (instants.length === 0)
-    await context.say(`Task ${id} has no skipped occurrences${text === '' ? '' : ' at that time'}.`)
+    await context.print(`Task ${id} has no skipped occurrences${text === '' ? '' : ' at that time'}.`)
   else {
     const [first, last] = [instants[0]!, instants.at(-1)!].map(each => wallText(each, tz))
     const all =
       instants.length < 100
         ? `${instants.length} runs from ${first} to ${last}`
         : `100 or more runs starting at ${first}`
-    const which = instants.length > NAMED_MAX ? all : instants.map(each => wallText(each, tz)).join(', ')
+    const which = instants.length > LISTED_MAX ? all : instants.map(each => wallText(each, tz)).join(', ')
     const next =
       nextAt === null
         ? 'no further runs are scheduled'
         : `next ${relativeText(nextAt, now)} (${wallText(nextAt, tz)})`
-    await context.say(context.aimed(`${id} ${undo ? 'no longer skips' : 'skips'} ${which} ${tz}; ${next}`))
+    await context.print(
+      context.withConnectionFlags(`${id} ${undo ? 'no longer skips' : 'skips'} ${which} ${tz}; ${next}`),
+    )
   }
   return EXIT.done
 }
 
 /** Parses what to skip. A day or range of days stays a string, which makes the node skip every occurrence in it. */
-function skippedOf(text: string, place: Parameters<typeof dayOf>[1]): string | number {
-  const days = text.split(/ ?\.\. ?| to /).map(each => dayOf(each, place))
+function parseSkipTarget(text: string, place: Parameters<typeof parseDayArg>[1]): string | number {
+  const days = text.split(/ ?\.\. ?| to /).map(each => parseDayArg(each, place))
   return days.length <= 2 && !days.includes(undefined)
     ? days.join('..')
-    : instantOf(text, 'the day or time to skip', place)
+    : parseTimeArg(text, 'the day or time to skip', place)
 }
 
 export async function setCalendar(
@@ -80,18 +87,20 @@ export async function setCalendar(
     ? path
     : dates.find(word => /\.(?:ics|csv|txt|json)$/i.test(word) || URL_START.test(word))
   if (file !== undefined)
-    throw wrongUse(
+    throw usageError(
       file.includes('://')
         ? `Calendars cannot be loaded from a URL. Download the file instead: curl -fsSL '${file.replace(/^webcals?:/i, 'https:')}' | carillon calendar set ${name} --file -`
         : `To load a calendar from a file, use --file ${file}`,
     )
   if (path === undefined && dates.length + hours.length === 0)
-    throw wrongUse(
+    throw usageError(
       `A calendar needs dates, --file or --hours. Example: carillon calendar set ${name} --file holidays.ics`,
     )
   const read =
-    path === undefined ? {} : optionsIn(await context.read(path, 'the calendar file', textOfCalendar), path)
-  const calendar = given({
+    path === undefined
+      ? {}
+      : parseCalendarFile(await context.read(path, 'the calendar file', decodeCalendarFile), path)
+  const calendar = omitUndefined({
     ...read,
     dates:
       typeof read.dates === 'string' ? [read.dates, ...dates].join('\n') : [read.dates ?? [], dates].flat(),
@@ -103,7 +112,7 @@ export async function setCalendar(
   const view = await (await findNode(context)).calendars.set(name, calendar).catch((error: unknown) => {
     if (!isCarillonError(error, 'INVALID')) throw error
     const source = path === '-' ? 'stdin' : path
-    throw wrongUse(
+    throw usageError(
       error.message
         .replace(/^(line \d+ of )?(?:ics|dates(?!\[))/, (all, line = '') =>
           source === undefined ? all : `${line}${source}`,
@@ -112,25 +121,28 @@ export async function setCalendar(
         .replace(/^(?:in|ex)clude/, '--$&'),
     )
   })
-  if (context.json) await context.data(view)
+  if (context.json) await context.printJson(view)
   else {
-    await context.say(
-      context.aimed(`saved calendar ${name}: ${contentText(view)}, in ${view.tz ?? "each task's time zone"}`),
+    await context.print(
+      context.withConnectionFlags(
+        `saved calendar ${name}: ${contentText(view)}, in ${view.tz ?? "each task's time zone"}`,
+      ),
     )
-    const coming = comingOf(view, now)
-    if (coming.length > 0) await context.say(`upcoming: ${printable(coming.slice(0, NAMED_MAX).join('; '))}`)
-    if (view.report !== undefined) for (const line of reportLines(view.report)) await context.say(line)
+    const coming = upcomingDates(view, now)
+    if (coming.length > 0)
+      await context.print(`upcoming: ${printable(coming.slice(0, LISTED_MAX).join('; '))}`)
+    if (view.report !== undefined) for (const line of reportLines(view.report)) await context.print(line)
     if (
       path !== undefined &&
       view.report !== undefined &&
       (calendar.include ?? calendar.exclude) === undefined
     )
-      await context.tell(
+      await context.printUnlessJson(
         context.paint('dim', 'Use --include and --exclude to select events by title or category.'),
       )
   }
   for (const warning of view.report?.warnings ?? []) context.warn(`carillon: ${printable(warning)}`)
-  const ending = endingText(view, now)
+  const ending = calendarExpiryWarning(view, now)
   if (ending !== undefined) context.warn(`carillon: ${ending}`)
   return EXIT.done
 }
@@ -139,10 +151,10 @@ export async function setCalendar(
  * Decodes a calendar file, tolerating Windows-1252 and lines folded inside a UTF-8 character. Only titles contain
  * non-ASCII characters, so a wrong guess cannot change the dates.
  */
-function textOfCalendar(bytes: Uint8Array, what: string): string {
+function decodeCalendarFile(bytes: Uint8Array, what: string): string {
   // Google Calendar exports and Excel spreadsheets are zip archives.
   if (Buffer.from(bytes.subarray(0, 4)).toString('latin1') === 'PK\x03\x04')
-    throw wrongUse(
+    throw usageError(
       `Cannot read ${what}: it is a zip archive. Extract the .ics file, or save the spreadsheet as CSV.`,
     )
   const unfolded = Buffer.from(
@@ -159,14 +171,14 @@ function textOfCalendar(bytes: Uint8Array, what: string): string {
   }
 }
 
-function optionsIn(text: string, path: string): CalendarOptions {
+function parseCalendarFile(text: string, path: string): CalendarOptions {
   if (text.trim() === '')
-    throw wrongUse(`${path === '-' ? 'stdin' : path} is empty. Expected iCalendar data or a list of dates.`)
+    throw usageError(`${path === '-' ? 'stdin' : path} is empty. Expected iCalendar data or a list of dates.`)
   if (isIcs(text)) return { ics: text }
   if (/^\s*<[!?a-z]/i.test(text))
-    throw wrongUse(`${path} is a web page, not a calendar. Download the .ics file that the page links to.`)
+    throw usageError(`${path} is a web page, not a calendar. Download the .ics file that the page links to.`)
   if (!/^\s*[[{]/.test(text)) return { dates: text }
-  const json = jsonOf(text, path) as CalendarResult | string[]
+  const json = parseJsonArg(text, path) as CalendarResult | string[]
   if (Array.isArray(json)) return { dates: json }
   const { name: _, endsAt: _end, report: _report, ...calendar } = json
   return calendar
@@ -175,11 +187,11 @@ function optionsIn(text: string, path: string): CalendarOptions {
 function contentText({ dates, hours }: CalendarView): string {
   const days = [dates[0], dates.at(-1)].map(date => date?.match(/\d{4}-\d\d-\d\d(?=$|[ .T])/g) ?? [])
   const range = dates.length === 1 ? '' : ` from ${days[0]?.[0]} to ${days[1]?.at(-1)}`
-  return [...(dates.length === 0 ? [] : [`${counted(dates.length, 'date')}${range}`]), ...hours].join(', ')
+  return [...(dates.length === 0 ? [] : [`${pluralize(dates.length, 'date')}${range}`]), ...hours].join(', ')
 }
 
 /** Returns the dates that may still be current or upcoming in some time zone. */
-function comingOf({ dates }: CalendarView, now: number): string[] {
+function upcomingDates({ dates }: CalendarView, now: number): string[] {
   return dates.filter(date => spanOf(date).to > now - DAY_MS / 2)
 }
 
@@ -198,24 +210,24 @@ export async function listCalendars(context: CommandContext): Promise<number> {
     view.name,
     contentText(view),
     view.tz ?? 'per task',
-    comingOf(view, now)[0] ?? '-',
+    upcomingDates(view, now)[0] ?? '-',
     view.endsAt === null ? 'never' : wallText(view.endsAt - 1, view.tz ?? 'UTC').slice(0, 10),
   ])
-  if (context.json) for (const calendar of calendars) await context.data(calendar)
+  if (context.json) for (const calendar of calendars) await context.printJson(calendar)
   else if (rows.length === 0)
-    await context.say('No calendars. See `carillon calendar set --help` to create one.')
-  else for (const line of tableLines(COLUMNS, rows, context.width)) await context.say(line)
+    await context.print('No calendars. See `carillon calendar set --help` to create one.')
+  else for (const line of tableLines(COLUMNS, rows, context.width)) await context.print(line)
   return EXIT.done
 }
 
 export async function showCalendar(context: CommandContext, [name = '']: readonly string[]): Promise<number> {
   const calendars = await (await findNode(context)).calendars.list()
   const view = calendars.find(each => each.name === name)
-  if (view === undefined) throw notThere(name, calendars)
-  if (context.json) await context.data(view)
+  if (view === undefined) throw calendarNotFound(name, calendars)
+  if (context.json) await context.printJson(view)
   else {
-    await context.say(context.paint('bold', `${name}, in ${view.tz ?? "each task's time zone"}`))
-    for (const line of [...view.hours, ...view.dates]) await context.say(printable(line))
+    await context.print(context.paint('bold', `${name}, in ${view.tz ?? "each task's time zone"}`))
+    for (const line of [...view.hours, ...view.dates]) await context.print(printable(line))
   }
   return EXIT.done
 }
@@ -225,13 +237,13 @@ export async function removeCalendar(
   [name = '']: readonly string[],
 ): Promise<number> {
   const { calendars } = await findNode(context)
-  if (!(await calendars.remove(name))) throw notThere(name, await calendars.list())
-  if (context.json) await context.data({ name, removed: true })
-  else await context.say(context.aimed(`removed ${name}`))
+  if (!(await calendars.remove(name))) throw calendarNotFound(name, await calendars.list())
+  if (context.json) await context.printJson({ name, removed: true })
+  else await context.print(context.withConnectionFlags(`removed ${name}`))
   return EXIT.done
 }
 
-function notThere(name: string, calendars: readonly CalendarView[]): CliError {
+function calendarNotFound(name: string, calendars: readonly CalendarView[]): CliError {
   const near = nearest(
     name,
     calendars.map(each => each.name),

@@ -4,21 +4,21 @@ import type { TasksFilter } from '../../api/contracts/common-calls.ts'
 import type { RetryFilter } from '../../http/failures.ts'
 import { printable } from '../../lib/text.ts'
 import { isPendingOneShot } from '../../model/task/pending.ts'
-import { TASK_ENDS } from '../../model/task/states.ts'
-import { CliError, counted, EXIT, given, jsonOf, wrongUse } from '../arguments.ts'
-import { type CommandContext, faultOf } from '../context.ts'
+import { FINAL_TASK_STATES } from '../../model/task/states.ts'
+import { CliError, EXIT, omitUndefined, parseJsonArg, pluralize, usageError } from '../arguments.ts'
+import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { waitForEnd, waitMaxOf } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
 import { instantText } from '../texts.ts'
-import { freezeOf, warnIfFrozen } from './freeze.ts'
-import { taskOf } from './show.ts'
+import { fetchFreezeState, warnIfFrozen } from './freeze.ts'
+import { toTaskId } from './show.ts'
 import { awaitedMessages } from './steps.ts'
 
 /** The maximum number of requests in flight. */
 const CALLS_MAX = 32
 
-interface Done {
+interface ActionResult {
   readonly text: string
   readonly ok: boolean
   readonly data?: object
@@ -32,37 +32,37 @@ interface Done {
 async function each(
   context: CommandContext,
   ids: readonly string[],
-  act: (id: string) => Promise<Done>,
+  act: (id: string) => Promise<ActionResult>,
 ): Promise<number> {
   let exit: number = EXIT.done
-  for await (const { id, done, error } of together(ids, act)) {
+  for await (const { id, done, error } of mapConcurrently(ids, act)) {
     if (done === undefined) {
-      if (faultOf(error).exit === EXIT.unreachable) throw error
+      if (toCliFailure(error).exit === EXIT.unreachable) throw error
       exit = Math.max(exit, context.fail(error))
       continue
     }
-    if (context.json) await context.data({ id, ok: done.ok, ...done.data })
-    else if (done.ok) await context.say(context.aimed(done.text))
-    else context.warn(`carillon: ${context.aimed(done.text)}`)
+    if (context.json) await context.printJson({ id, ok: done.ok, ...done.data })
+    else if (done.ok) await context.print(context.withConnectionFlags(done.text))
+    else context.warn(`carillon: ${context.withConnectionFlags(done.text)}`)
     exit = Math.max(exit, done.ok ? EXIT.done : EXIT.failed, done.exit ?? EXIT.done)
   }
   return exit
 }
 
-interface Answer<T> {
+interface Settled<T> {
   readonly id: string
   readonly done?: T
   readonly error?: unknown
 }
 
 /** Calls `act` concurrently for different IDs and sequentially for a repeated ID. Yields the results in input order. */
-async function* together<T>(
+async function* mapConcurrently<T>(
   ids: Iterable<string> | AsyncIterable<string>,
   act: (id: string) => Promise<T>,
-): AsyncGenerator<Answer<T>> {
-  const open = new Map<string, Promise<Answer<T>>>()
+): AsyncGenerator<Settled<T>> {
+  const open = new Map<string, Promise<Settled<T>>>()
   for await (const id of ids) {
-    while (open.size >= CALLS_MAX || open.has(id)) yield await first(open)
+    while (open.size >= CALLS_MAX || open.has(id)) yield await takeOldest(open)
     open.set(
       id,
       act(id).then(
@@ -71,11 +71,11 @@ async function* together<T>(
       ),
     )
   }
-  while (open.size > 0) yield await first(open)
+  while (open.size > 0) yield await takeOldest(open)
 }
 
-async function first<T>(open: Map<string, Promise<Answer<T>>>): Promise<Answer<T>> {
-  const [id, answer] = open.entries().next().value as [string, Promise<Answer<T>>]
+async function takeOldest<T>(open: Map<string, Promise<Settled<T>>>): Promise<Settled<T>> {
+  const [id, answer] = open.entries().next().value as [string, Promise<Settled<T>>]
   const known = await answer
   open.delete(id)
   return known
@@ -85,7 +85,7 @@ interface Change {
   readonly verb: string
   readonly did: string
   readonly call: (node: RemoteNode, id: string) => Promise<unknown>
-  readonly one: (node: RemoteNode, id: string) => Promise<Done>
+  readonly one: (node: RemoteNode, id: string) => Promise<ActionResult>
 }
 
 /** Changes the tasks with the given IDs or, with `--all`, every task that matches the filters. */
@@ -97,14 +97,14 @@ async function change(
   const all = context.flags.has('--all')
   const filter = context.flags.texts<TasksFilter>('--state', '--name', '--tag', '--tenant')
   const [flag] = Object.keys(filter)
-  if (flag !== undefined && !all) throw wrongUse(`--${flag} requires --all.`)
-  if (ids.length > 0 === all) throw wrongUse(`${verb} needs either task IDs or --all, but not both.`)
+  if (flag !== undefined && !all) throw usageError(`--${flag} requires --all.`)
+  if (ids.length > 0 === all) throw usageError(`${verb} needs either task IDs or --all, but not both.`)
   const node = await findNode(context)
   if (!all) return each(context, ids, id => one(node, id))
   let [changed, refused] = [0, 0]
-  for await (const { id, done, error } of together(idsOf(node, filter), id => call(node, id))) {
+  for await (const { id, done, error } of mapConcurrently(idsOf(node, filter), id => call(node, id))) {
     if (error !== undefined) {
-      const fault = faultOf(error)
+      const fault = toCliFailure(error)
       if (fault.exit === EXIT.unreachable) throw error
       // The task finished after it was listed.
       if (fault.code === 'NOT_FOUND') continue
@@ -112,12 +112,12 @@ async function change(
       context.warn(`carillon: Task ${id} was not ${did}: ${fault.message}`)
     } else if (done !== false) changed++
   }
-  if (context.json) await context.data({ [did]: changed, refused })
+  if (context.json) await context.printJson({ [did]: changed, refused })
   else
-    await context.say(
+    await context.print(
       changed + refused === 0
         ? `No matching tasks, so nothing was ${did}.`
-        : `${did} ${counted(changed, 'task')}${refused === 0 ? '' : `, ${refused} rejected`}`,
+        : `${did} ${pluralize(changed, 'task')}${refused === 0 ? '' : `, ${refused} rejected`}`,
     )
   return refused === 0 ? EXIT.done : EXIT.failed
 }
@@ -128,7 +128,7 @@ async function* idsOf(node: RemoteNode, filter: TasksFilter): AsyncGenerator<str
     if (filter.tenant !== undefined && tenant !== filter.tenant) continue
     // The `running` filter also lists recurring tasks with a run in flight. Compare the task's own state, because the
     // change would affect the whole task.
-    if (filter.state === undefined ? !TASK_ENDS.includes(state) : state === filter.state) yield id
+    if (filter.state === undefined ? !FINAL_TASK_STATES.includes(state) : state === filter.state) yield id
   }
 }
 
@@ -183,7 +183,8 @@ export function trigger(context: CommandContext, ids: readonly string[]): Promis
     try {
       return await node.trigger(id)
     } catch (error) {
-      const isHandler = faultOf(error).code === 'NOT_FOUND' && (await node.status()).handlers.includes(id)
+      const isHandler =
+        toCliFailure(error).code === 'NOT_FOUND' && (await node.status()).handlers.includes(id)
       if (!isHandler) throw error
       const text = `'${id}' is a handler name, not a task ID. Create a task for it with \`carillon schedule ${id}\`.`
       throw new CliError(EXIT.failed, 'NOT_FOUND', text)
@@ -200,8 +201,8 @@ async function confirmSecondRuns(
 ): Promise<void> {
   if (context.flags.has('--yes') || context.json) return
   let isSecondRun = false
-  for await (const { id, done: task, error } of together(ids, id => node.task(taskOf(id)))) {
-    if (error !== undefined && (context.isInteractive || faultOf(error).exit === EXIT.unreachable))
+  for await (const { id, done: task, error } of mapConcurrently(ids, id => node.task(toTaskId(id)))) {
+    if (error !== undefined && (context.isInteractive || toCliFailure(error).exit === EXIT.unreachable))
       throw error
     if (!task || !isPendingOneShot(task)) continue
     isSecondRun = true
@@ -216,12 +217,12 @@ async function confirmSecondRuns(
 export async function retry(context: CommandContext, ids: readonly string[]): Promise<number> {
   const { flags } = context
   if ([ids.length > 0, flags.has('--failure'), flags.has('--all')].filter(Boolean).length !== 1)
-    throw wrongUse(
+    throw usageError(
       'retry needs exactly one of: task or run IDs, --failure (an ID from `carillon failures`), or --all.',
     )
   if (flags.has('--payload') && flags.has('--merge'))
-    throw wrongUse('--payload cannot be combined with --merge.')
-  const change = given({
+    throw usageError('--payload cannot be combined with --merge.')
+  const change = omitUndefined({
     payload: flags.json('--payload'),
     merge: flags.json('--merge'),
     from: flags.text('--from'),
@@ -229,13 +230,13 @@ export async function retry(context: CommandContext, ids: readonly string[]): Pr
   })
   if (ids.length > 0) {
     if (flags.has('--name') || flags.has('--tag'))
-      throw wrongUse('--name and --tag require --all or --failure.')
-    if (flags.has('--dry-run')) return sayPlans(context, ids)
+      throw usageError('--name and --tag require --all or --failure.')
+    if (flags.has('--dry-run')) return printRetryPlans(context, ids)
     return runNow(context, ids, 'retrying', (node, id) => node.retry(id, change))
   }
   for (const flag of ['--wait', '--dry-run'] as const)
     if (flags.has(flag))
-      throw wrongUse(`${flag} requires task or run IDs. It cannot be combined with --all or --failure.`)
+      throw usageError(`${flag} requires task or run IDs. It cannot be combined with --all or --failure.`)
   const node = await findNode(context)
   let retried = 0
   let refused = 0
@@ -248,19 +249,19 @@ export async function retry(context: CommandContext, ids: readonly string[]): Pr
     for (const { id, message } of page.refused)
       context.warn(`carillon: Task ${id} was not retried: ${message}`)
   }
-  if (context.json) await context.data({ retried, refused })
+  if (context.json) await context.printJson({ retried, refused })
   else if (retried + refused === 0 && flags.has('--ignore-step-changes'))
-    await context.say('No runs are blocked or have failed because their workflow steps changed.')
+    await context.print('No runs are blocked or have failed because their workflow steps changed.')
   else
-    await context.say(
+    await context.print(
       retried + refused === 0
         ? 'No tasks were retried. Bulk retry ignores tasks that have since succeeded and recurring tasks that are still active. To retry a single run, use `carillon retry RUN`.'
-        : `retrying ${counted(retried, 'task')}${refused === 0 ? '' : `, ${refused} rejected`}`,
+        : `retrying ${pluralize(retried, 'task')}${refused === 0 ? '' : `, ${refused} rejected`}`,
     )
   return refused === 0 ? EXIT.done : EXIT.failed
 }
 
-async function sayPlans(context: CommandContext, ids: readonly string[]): Promise<number> {
+async function printRetryPlans(context: CommandContext, ids: readonly string[]): Promise<number> {
   const node = await findNode(context)
   const list = (names: readonly string[]): string =>
     names.length > NAMES_MAX
@@ -288,7 +289,7 @@ async function runNow(
   const maxMs = waitMaxOf(context.flags)
   const node = await findNode(context)
   await confirm?.(node)
-  const frozen = freezeOf(node)
+  const frozen = fetchFreezeState(node)
   const started: string[] = []
   const exit = await each(context, ids, async id => {
     const run = await call(node, id)
@@ -307,16 +308,20 @@ export async function send(
   context: CommandContext,
   [id = '', name = '', json]: readonly string[],
 ): Promise<number> {
-  const value = json === undefined ? undefined : jsonOf(json, 'value')
+  const value = json === undefined ? undefined : parseJsonArg(json, 'value')
   const node = await findNode(context)
   // Read the task first, because after delivery the run may already wait for another message. A failed read does not
   // prevent the send.
-  const task = await node.task(taskOf(id)).catch(() => null)
+  const task = await node.task(toTaskId(id)).catch(() => null)
   const run = await node.send(id, name, value)
-  if (context.json) await context.data({ id, run })
+  if (context.json) await context.printJson({ id, run })
   else
-    await context.say(
-      printable(context.aimed(`sent ${name} to run ${run} (check progress with \`carillon show ${id}\`)`)),
+    await context.print(
+      printable(
+        context.withConnectionFlags(
+          `sent ${name} to run ${run} (check progress with \`carillon show ${id}\`)`,
+        ),
+      ),
     )
   const open = task?.open.find(each => each.id === run)
   const awaited = open === undefined ? [] : awaitedMessages(open)

@@ -5,17 +5,17 @@
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { extname } from 'node:path'
-import { plainFlags } from '../../adapters/workers/started-worker.ts'
-import { CheckTally, KEPT_FROM, type StoredTask } from '../../api/steps/rehearsal.ts'
+import { inheritableNodeFlags } from '../../adapters/workers/started-worker.ts'
+import { CheckTally, SANDBOX_ERROR_TEXT, type StoredTask } from '../../api/steps/rehearsal.ts'
 import { printable } from '../../lib/text.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
-import { isPiece } from '../../model/task/steps/pieces.ts'
-import { CliError, EXIT, given, wrongUse } from '../arguments.ts'
-import type { CheckAnswer } from '../check-host.ts'
+import { isChunkTask } from '../../model/task/steps/pieces.ts'
+import { CliError, EXIT, omitUndefined, usageError } from '../arguments.ts'
+import type { CheckResponse } from '../check-host.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { withPieces } from './export.ts'
-import { tasksOf } from './schedule.ts'
+import { exportWithChunks } from './export.ts'
+import { parseTaskFile } from './schedule.ts'
 
 /**
  * The task count and size limits of a batch. A batch is checked concurrently, because each replay mismatch takes a
@@ -30,21 +30,21 @@ export async function check(context: CommandContext, [path = '']: readonly strin
   const host = startHost(path, !flags.has('--with-effects'), flags.has('--app'))
   const tally = new CheckTally()
   try {
-    await answerOf(host)
+    await nextResponse(host)
     const lines = file === undefined ? linesOfNode(context, name) : await linesOfFile(context, file)
     for await (const batch of batchesOf(lines, name)) {
       host.send(batch)
-      for (const run of await answerOf(host)) tally.add(run)
+      for (const run of await nextResponse(host)) tally.add(run)
     }
   } finally {
     host.kill('SIGKILL')
   }
   const { report } = tally
-  if (context.json) await context.data(report)
+  if (context.json) await context.printJson(report)
   else {
-    await context.say(report.text)
+    await context.print(report.text)
     for (const { name: handler, count, runs, text } of report.findings)
-      await context.say(
+      await context.print(
         printable(`  ${handler} ${text}: ${runs.join(', ')}${count > runs.length ? ', ...' : ''}`),
       )
   }
@@ -61,15 +61,18 @@ function startHost(path: string, isGuarded: boolean, isApp: boolean): ChildProce
     new URL(`../check-host${extname(import.meta.url)}`, import.meta.url),
     [path, isGuarded ? 'guarded' : '', isApp ? 'app' : ''],
     {
-      execArgv: [...plainFlags(), ...(isGuarded ? [permission, '--allow-fs-read=*', ...inspector] : [])],
+      execArgv: [
+        ...inheritableNodeFlags(),
+        ...(isGuarded ? [permission, '--allow-fs-read=*', ...inspector] : []),
+      ],
       stdio: ['ignore', 'ignore', 'ignore', 'ipc'],
     },
   )
 }
 
-function answerOf(host: ChildProcess): Promise<Extract<CheckAnswer, { runs: unknown }>['runs']> {
+function nextResponse(host: ChildProcess): Promise<Extract<CheckResponse, { runs: unknown }>['runs']> {
   return new Promise((resolve, reject) => {
-    const ended = (code: number | null): void =>
+    const onExit = (code: number | null): void =>
       reject(
         new CliError(
           EXIT.failed,
@@ -77,14 +80,14 @@ function answerOf(host: ChildProcess): Promise<Extract<CheckAnswer, { runs: unkn
           `The check failed because a handler exited the process with code ${code}.`,
         ),
       )
-    host.once('exit', ended).once('error', reject)
-    host.once('message', (answer: CheckAnswer) => {
-      host.off('exit', ended).off('error', reject)
-      if ('runs' in answer) return resolve(answer.runs)
-      const isGuard = answer.error.includes(KEPT_FROM) || /addon/i.test(answer.error)
+    host.once('exit', onExit).once('error', reject)
+    host.once('message', (response: CheckResponse) => {
+      host.off('exit', onExit).off('error', reject)
+      if ('runs' in response) return resolve(response.runs)
+      const isGuard = response.error.includes(SANDBOX_ERROR_TEXT) || /addon/i.test(response.error)
       reject(
-        wrongUse(
-          `${answer.error}${isGuard ? ' (the check blocks file writes, network connections and child processes unless you pass --with-effects)' : ''}`,
+        usageError(
+          `${response.error}${isGuard ? ' (the check blocks file writes, network connections and child processes unless you pass --with-effects)' : ''}`,
         ),
       )
     })
@@ -93,16 +96,16 @@ function answerOf(host: ChildProcess): Promise<Extract<CheckAnswer, { runs: unkn
 
 async function* linesOfNode(context: CommandContext, name: string | undefined): AsyncGenerator<ExportedTask> {
   const node = await findNode(context)
-  for await (const task of node.tasks({ ...given({ name }), whole: true }))
-    if (task.open.some(({ steps }) => steps !== undefined)) yield* withPieces(node, task)
+  for await (const task of node.tasks({ ...omitUndefined({ name }), whole: true }))
+    if (task.open.some(({ steps }) => steps !== undefined)) yield* exportWithChunks(node, task)
 }
 
 async function linesOfFile(context: CommandContext, path: string): Promise<readonly ExportedTask[]> {
   const text = await context.read(path, 'the export')
   // The export of a node without tasks is empty.
-  const lines = text.trim() === '' ? [] : (tasksOf(text, path).tasks as readonly ExportedTask[])
+  const lines = text.trim() === '' ? [] : (parseTaskFile(text, path).tasks as readonly ExportedTask[])
   if (lines.length > 0 && !lines.some(({ record }) => typeof record === 'string'))
-    throw wrongUse(`${path} contains no task records. --file expects the output of \`carillon export\`.`)
+    throw usageError(`${path} contains no task records. --file expects the output of \`carillon export\`.`)
   return lines
 }
 
@@ -115,7 +118,7 @@ async function* batchesOf(
   let pieces: Record<string, string> = {}
   let length = 0
   for await (const { id = '', name, record, payload } of lines) {
-    if (isPiece({ id, name })) {
+    if (isChunkTask({ id, name })) {
       pieces[id] = String(payload)
       length += String(payload).length
     }

@@ -7,7 +7,7 @@ import { EXIT } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 
 export async function completion(context: CommandContext, [shell = '']: readonly string[]): Promise<number> {
-  await context.say((SCRIPTS[shell as keyof typeof SCRIPTS] ?? '').trimEnd())
+  await context.print((SCRIPTS[shell as keyof typeof SCRIPTS] ?? '').trimEnd())
   return EXIT.done
 }
 

@@ -4,10 +4,10 @@ import { printable } from '../../lib/text.ts'
 import { EXIT } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { instantOf } from '../instants.ts'
+import { parseTimeArg } from '../instants.ts'
 import { tableLines } from '../table.ts'
-import { instantText, lengthText, wallText, withWallTimes } from '../texts.ts'
-import { idOrKey, namesOf } from './show.ts'
+import { formatDuration, instantText, wallText, withWallTimes } from '../texts.ts'
+import { fetchNodeNamer, resolveIdOrKey } from './show.ts'
 
 const VERDICT_TEXT = {
   ran: 'ran',
@@ -21,20 +21,20 @@ const VERDICT_TEXT = {
 
 export async function explain(context: CommandContext, [word = '']: readonly string[]): Promise<number> {
   const { now, zone } = context
-  const { id, at } = placeOf(word, context)
+  const { id, at } = parseTarget(word, context)
   const node = await findNode(context)
-  const told = await node.explain(await idOrKey(node, id), at)
+  const explanation = await node.explain(await resolveIdOrKey(node, id), at)
   if (context.json) {
-    await context.data(told)
+    await context.printJson(explanation)
     return EXIT.done
   }
-  const nameOf = await namesOf(node)
-  const waitsForOthers = told.reasons[0]?.code === 'when'
-  const when = told.at === null || waitsForOthers ? '' : `, ${wallText(told.at, zone)}`
-  const verdict = waitsForOthers ? 'waiting for its dependencies' : VERDICT_TEXT[told.verdict]
-  await context.say(`${context.paint('bold', printable(told.task))}${when}: ${verdict}`)
-  for (const { text } of told.reasons) await context.say(`  ${printable(withWallTimes(text, zone))}`)
-  if (told.attempts.length > 0) {
+  const nameOf = await fetchNodeNamer(node)
+  const waitsForOthers = explanation.reasons[0]?.code === 'when'
+  const when = explanation.at === null || waitsForOthers ? '' : `, ${wallText(explanation.at, zone)}`
+  const verdict = waitsForOthers ? 'waiting for its dependencies' : VERDICT_TEXT[explanation.verdict]
+  await context.print(`${context.paint('bold', printable(explanation.task))}${when}: ${verdict}`)
+  for (const { text } of explanation.reasons) await context.print(`  ${printable(withWallTimes(text, zone))}`)
+  if (explanation.attempts.length > 0) {
     const columns = [
       { title: 'TRY', right: true, least: 3 },
       { title: 'STARTED', least: 19 },
@@ -44,33 +44,33 @@ export async function explain(context: CommandContext, [word = '']: readonly str
       { title: 'WORKER', yields: 1, least: 8 },
       { title: 'ERROR', yields: 2, least: 10 },
     ]
-    const rows = told.attempts.map(each => [
+    const rows = explanation.attempts.map(each => [
       String(each.attempt),
       each.startedAt === null ? '-' : wallText(each.startedAt, zone),
-      each.latenessMs === null ? '' : lengthText(each.latenessMs),
+      each.latenessMs === null ? '' : formatDuration(each.latenessMs),
       each.end,
       nameOf(each.node, each.worker),
       each.worker,
       each.error ?? '',
     ])
-    await context.say('')
-    for (const line of tableLines(columns, rows, context.width, text => text)) await context.say(line)
+    await context.print('')
+    for (const line of tableLines(columns, rows, context.width, text => text)) await context.print(line)
   }
-  if (told.ownerThen !== null && told.ownerThen !== told.owner)
-    await context.say(
-      `\nNode ${nameOf(told.ownerThen)} was responsible for the task at that time. Node ${nameOf(told.owner)} is responsible now.`,
+  if (explanation.ownerThen !== null && explanation.ownerThen !== explanation.owner)
+    await context.print(
+      `\nNode ${nameOf(explanation.ownerThen)} was responsible for the task at that time. Node ${nameOf(explanation.owner)} is responsible now.`,
     )
-  if (told.nextAt !== null) await context.say(`\nnext ${instantText(told.nextAt, now, zone)}`)
+  if (explanation.nextAt !== null) await context.print(`\nnext ${instantText(explanation.nextAt, now, zone)}`)
   return EXIT.done
 }
 
 /** Splits `TASK@TIME`. A numeric time has the form of a run ID, so the argument goes to the node unchanged. */
-function placeOf(word: string, { now, zone }: CommandContext): { id: string; at?: number } {
+function parseTarget(word: string, { now, zone }: CommandContext): { id: string; at?: number } {
   const split = word.lastIndexOf('@')
   const text = word.slice(split + 1)
   if (split <= 0 || /^\d+$/.test(text)) return { id: word }
   return {
     id: word.slice(0, split),
-    at: instantOf(text, 'the time after @', { now, zone, side: 'past' }),
+    at: parseTimeArg(text, 'the time after @', { now, zone, side: 'past' }),
   }
 }

@@ -6,39 +6,39 @@
 import type { TasksFilter } from '../../api/contracts/common-calls.ts'
 import { printable } from '../../lib/text.ts'
 import { frozenText } from '../../model/task/freeze.ts'
-import { type ExportedTask, exportedTask } from '../../model/task/options/export.ts'
+import { type ExportedTask, toExportedTask } from '../../model/task/options/export.ts'
 import type { CalendarView } from '../../model/task/schedule/calendars/calendar.ts'
 import { calendarsOf } from '../../model/task/schedule/schedule.ts'
-import { TASK_ENDS } from '../../model/task/states.ts'
+import { FINAL_TASK_STATES } from '../../model/task/states.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { EXIT } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { RemoteNode } from '../remote.ts'
 import { timeText } from '../texts.ts'
-import { freezeOf } from './freeze.ts'
+import { fetchFreezeState } from './freeze.ts'
 
-const PIECES_AT_ONCE = 16
+const CHUNK_FETCH_CONCURRENCY = 16
 
 /** Holds one page of tasks in memory. The next page is fetched only after stdout has accepted the previous one. */
 export async function exportTasks(context: CommandContext): Promise<number> {
   const node = await findNode(context)
   const filter = context.flags.texts<TasksFilter>('--state', '--name', '--tag')
-  const frozen = freezeOf(node)
+  const frozen = fetchFreezeState(node)
   const written = new Set<string>()
   let calendars: readonly CalendarView[] | undefined
   for await (const task of node.tasks({ ...filter, whole: true })) {
     // Finished tasks would run again after an import, so they are exported only if `--state` selects them.
-    if (filter.state === undefined && TASK_ENDS.includes(task.state)) continue
+    if (filter.state === undefined && FINAL_TASK_STATES.includes(task.state)) continue
     for (const name of calendarsOf(task.schedule).filter(each => !written.has(each))) {
       written.add(name)
       calendars ??= await node.calendars.list()
       const { tz, dates, hours } = calendars.find(each => each.name === name) ?? {}
       if (dates === undefined)
         context.warn(`carillon: Task ${task.id} uses the calendar ${name}, which does not exist.`)
-      else await context.data({ calendar: name, tz, dates, hours })
+      else await context.printJson({ calendar: name, tz, dates, hours })
     }
-    for await (const line of withPieces(node, task)) await context.data(line)
+    for await (const line of exportWithChunks(node, task)) await context.printJson(line)
   }
   const { freeze } = await frozen
   if (freeze !== undefined)
@@ -49,16 +49,18 @@ export async function exportTasks(context: CommandContext): Promise<number> {
 }
 
 /** Yields a task's result chunks and then the task, so that the chunks already exist when the task is imported. */
-export async function* withPieces(
+export async function* exportWithChunks(
   node: Pick<RemoteNode, 'task'>,
   task: TaskView,
 ): AsyncGenerator<ExportedTask> {
   const { pieces = [] } = task
-  for (let from = 0; from < pieces.length; from += PIECES_AT_ONCE) {
-    const page = await Promise.all(pieces.slice(from, from + PIECES_AT_ONCE).map(id => node.task(id)))
+  for (let from = 0; from < pieces.length; from += CHUNK_FETCH_CONCURRENCY) {
+    const page = await Promise.all(
+      pieces.slice(from, from + CHUNK_FETCH_CONCURRENCY).map(id => node.task(id)),
+    )
     // A missing chunk belongs to a run that has since finished. The `paused` field marks the line as exported, which
     // preserves its ID on import.
-    for (const piece of page) if (piece !== null) yield { ...exportedTask(piece), paused: false }
+    for (const chunk of page) if (chunk !== null) yield { ...toExportedTask(chunk), paused: false }
   }
-  yield exportedTask(task)
+  yield toExportedTask(task)
 }

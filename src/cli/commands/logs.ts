@@ -4,17 +4,17 @@
  */
 
 import { printable } from '../../lib/text.ts'
-import { isAhead, type RunView } from '../../model/task/views.ts'
+import { hasPendingRuns, type RunView } from '../../model/task/views.ts'
 import { EXIT } from '../arguments.ts'
-import { type CommandContext, faultOf } from '../context.ts'
+import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { instantOf } from '../instants.ts'
-import { printedBy } from '../progress.ts'
+import { parseTimeArg } from '../instants.ts'
+import { commandOutputLines } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
 import { wallText } from '../texts.ts'
-import { taskOf } from './show.ts'
+import { toTaskId } from './show.ts'
 
-const FOLLOW_MS = 500
+const FOLLOW_POLL_MS = 500
 /** Matches the number of runs for which a node returns log lines. */
 const RUNS_MAX = 10
 
@@ -27,59 +27,60 @@ interface Line {
 export async function logs(context: CommandContext, [id = '']: readonly string[]): Promise<number> {
   const { flags, now, zone } = context
   const last = flags.number('--lines', 1, 1_000_000) ?? Infinity
-  const since = flags.read('--since', (text, flag) => instantOf(text, flag, { now, zone, side: 'past' })) ?? 0
+  const since =
+    flags.read('--since', (text, flag) => parseTimeArg(text, flag, { now, zone, side: 'past' })) ?? 0
   const node = await findNode(context)
   let shown = new Map<string, number>()
   for (let first = true; ; first = false) {
     // Check for completion before fetching the lines, because a shell command's output appears only when it finishes.
-    const isLast = !flags.has('--follow') || (await isOver(node, id))
-    const lines = await linesOf(node, id)
-    if (first && lines.length === 0) await checkThere(node, id)
+    const isLast = !flags.has('--follow') || (await isFinished(node, id))
+    const lines = await fetchLines(node, id)
+    if (first && lines.length === 0) await assertTaskExists(node, id)
     // Log lines have no ID. Identify a line by its run, its timestamp and its position among identical lines.
     const seen = new Map<string, number>()
     for (const [i, line] of lines.entries()) {
       const key = `${line.run} ${line.at} ${line.line}`
       const count = (seen.get(key) ?? 0) + 1
       seen.set(key, count)
-      const isAsked = line.at >= since && (!first || lines.length - i <= last)
-      if (isAsked && count > (shown.get(key) ?? 0)) await sayLine(context, line)
+      const isSelected = line.at >= since && (!first || lines.length - i <= last)
+      if (isSelected && count > (shown.get(key) ?? 0)) await printLogLine(context, line)
     }
     shown = seen
     if (!flags.has('--follow') && lines.length === 0)
-      await context.tell(
+      await context.printUnlessJson(
         `No logs for ${printable(id)}. Logs come from run.log() and from the output of shell commands.`,
       )
     if (isLast) return EXIT.done
-    await context.world.sleep(FOLLOW_MS)
+    await context.world.sleep(FOLLOW_POLL_MS)
   }
 }
 
-async function linesOf(node: RemoteNode, id: string): Promise<readonly Line[]> {
+async function fetchLines(node: RemoteNode, id: string): Promise<readonly Line[]> {
   const lines = await node.logs(id)
   if (lines.length > 0) return lines
   const runs = await node.runs(id, { limit: RUNS_MAX }).catch(error => {
-    if (faultOf(error).code === 'NOT_FOUND') return []
+    if (toCliFailure(error).code === 'NOT_FOUND') return []
     throw error
   })
   return runs.toReversed().flatMap(printedLinesOf)
 }
 
 function printedLinesOf(run: RunView): Line[] {
-  return printedBy(run).map(line => ({ run: run.id, at: run.endedAt ?? run.scheduledAt, line }))
+  return commandOutputLines(run).map(line => ({ run: run.id, at: run.endedAt ?? run.scheduledAt, line }))
 }
 
-async function sayLine(context: CommandContext, line: Line): Promise<void> {
-  if (context.json) return context.data(line)
-  await context.say(`${context.paint('dim', wallText(line.at, context.zone))}  ${printable(line.line)}`)
+async function printLogLine(context: CommandContext, line: Line): Promise<void> {
+  if (context.json) return context.printJson(line)
+  await context.print(`${context.paint('dim', wallText(line.at, context.zone))}  ${printable(line.line)}`)
 }
 
 /** Distinguishes a wrong id from a task without logs. Rejects with NOT_FOUND. */
-async function checkThere(node: RemoteNode, id: string): Promise<void> {
-  if ((await node.task(taskOf(id))) === null) await node.runs(taskOf(id), { limit: 1 })
+async function assertTaskExists(node: RemoteNode, id: string): Promise<void> {
+  if ((await node.task(toTaskId(id))) === null) await node.runs(toTaskId(id), { limit: 1 })
 }
 
 /** Whether no more logs can come: the task is gone, or has nothing left to run. */
-async function isOver(node: RemoteNode, id: string): Promise<boolean> {
-  const task = await node.task(taskOf(id))
-  return task === null || !isAhead(task)
+async function isFinished(node: RemoteNode, id: string): Promise<boolean> {
+  const task = await node.task(toTaskId(id))
+  return task === null || !hasPendingRuns(task)
 }

@@ -3,17 +3,17 @@
 import { FAILURES_MAX } from '../../model/task/states.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { EXIT } from '../arguments.ts'
-import { type CommandContext, sayJsonArray } from '../context.ts'
+import { type CommandContext, printJsonArray } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { paintState } from '../progress.ts'
-import { type ShownFilter, stateOf, tasksShown } from '../states.ts'
+import { displayState, type ShownFilter, tasksShown } from '../states.ts'
 import { tableLines } from '../table.ts'
-import { commandOfTask, instantText, lengthText, relativeText, scheduleText } from '../texts.ts'
-import { freezeOf, warnIfFrozen } from './freeze.ts'
+import { commandOfTask, formatDuration, instantText, relativeText, scheduleText } from '../texts.ts'
+import { fetchFreezeState, warnIfFrozen } from './freeze.ts'
 import { nextWait } from './steps.ts'
 
 /** The minimum terminal width for showing absolute times. */
-const WIDE = 110
+const WIDE_TERMINAL_COLUMNS = 110
 const [STATE, LAST, COMMAND] = [2, 3, 6]
 
 /** A node lists tasks unsorted. Even with a smaller `--limit`, up to this many are read to find the ones due next. */
@@ -29,10 +29,10 @@ export async function ls(context: CommandContext): Promise<number> {
   const node = await findNode(context)
   const filter = context.flags.texts<ShownFilter>('--state', '--name', '--tag', '--tenant', '--key')
   if (context.json) {
-    await sayJsonArray(context, taken(tasksShown(node, filter), limit))
+    await printJsonArray(context, takeFirst(tasksShown(node, filter), limit))
     return EXIT.done
   }
-  const frozen = freezeOf(node)
+  const frozen = fetchFreezeState(node)
   const exit = await lsTable(context, tasksShown(node, filter), limit, Object.keys(filter).length > 0)
   warnIfFrozen(context, await frozen)
   return exit
@@ -47,21 +47,21 @@ async function lsTable(
   const { now, zone, width } = context
   const lines: Line[] = []
   const timeText = (at: number): string =>
-    width === undefined || width >= WIDE ? instantText(at, now, zone) : relativeText(at, now)
-  for await (const task of taken(tasks, Math.max(limit, SORTED_MAX))) {
+    width === undefined || width >= WIDE_TERMINAL_COLUMNS ? instantText(at, now, zone) : relativeText(at, now)
+  for await (const task of takeFirst(tasks, Math.max(limit, SORTED_MAX))) {
     const command = commandOfTask(task)
     const next = nextText(task, now, timeText)
     const when = scheduleText(task.schedule, zone)
     const schedule = task.policy.backfill === undefined ? when : when.replace('once at', 'backfill of')
-    const row = [task.id, task.name, stateOf(task), lastText(task), next, schedule]
-    lines.push({ at: soonest(task), row: [...row, command] })
+    const row = [task.id, task.name, displayState(task), lastText(task), next, schedule]
+    lines.push({ at: sortKey(task), row: [...row, command] })
   }
   const rows = lines
     .sort((a, b) => a.at - b.at || ((a.row[0] as string) < (b.row[0] as string) ? -1 : 1))
     .slice(0, limit)
     .map(({ row }) => row)
   if (rows.length === 0) {
-    await context.say(
+    await context.print(
       isFiltered ? 'No matching tasks.' : 'No tasks. See `carillon schedule --help` to create one.',
     )
     return EXIT.done
@@ -87,17 +87,17 @@ async function lsTable(
         ? paintState(context, (rows[row]?.[column] ?? '').replace(/ .*/, ''), text)
         : text,
   )
-  for (const line of table) await context.say(line)
+  for (const line of table) await context.print(line)
   return EXIT.done
 }
 
 /** Sorts tasks with unfinished runs first, then the others by due time, and finished tasks last. */
-function soonest({ open, nextAt }: TaskView): number {
+function sortKey({ open, nextAt }: TaskView): number {
   const at = open[0]?.scheduledAt ?? nextAt ?? Number.MAX_VALUE
   return open.length > 0 ? at - Number.MAX_SAFE_INTEGER : at
 }
 
-async function* taken<T>(all: AsyncIterable<T>, limit: number): AsyncGenerator<T> {
+async function* takeFirst<T>(all: AsyncIterable<T>, limit: number): AsyncGenerator<T> {
   let count = 0
   for await (const each of all) {
     yield each
@@ -129,6 +129,7 @@ function nextText(task: TaskView, now: number, timeText: (at: number) => string)
   const [run] = task.open
   if (run === undefined) return '-'
   if (run.state === 'retrying' && run.retryAt !== null) return `retry ${timeText(run.retryAt)}`
-  if (run.state === 'running' && run.startedAt !== null) return `running ${lengthText(now - run.startedAt)}`
+  if (run.state === 'running' && run.startedAt !== null)
+    return `running ${formatDuration(now - run.startedAt)}`
   return run.state === 'queued' ? `due ${timeText(run.scheduledAt)}` : '-'
 }

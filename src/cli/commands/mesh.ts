@@ -3,12 +3,12 @@
 import { isCarillonError } from '../../errors.ts'
 import { nodeNamer, nodeText, printable, shortNode } from '../../lib/text.ts'
 import type { DrainView, RangeView, RingView } from '../../model/task/views.ts'
-import { CliError, counted, EXIT, wrongUse } from '../arguments.ts'
+import { CliError, EXIT, pluralize, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { RemoteNode } from '../remote.ts'
 import { tableLines } from '../table.ts'
-import { lengthText } from '../texts.ts'
+import { formatDuration } from '../texts.ts'
 
 const COLUMNS = [
   { title: 'node' },
@@ -30,7 +30,7 @@ export async function peers(context: CommandContext): Promise<number> {
       'This is a standalone node, so it has no peers. Start it with --listen or --join to form a mesh.',
     )
   if (context.json) {
-    await context.data(mesh)
+    await context.printJson(mesh)
     return EXIT.done
   }
   const rows = mesh.stores.map(each => [
@@ -41,15 +41,17 @@ export async function peers(context: CommandContext): Promise<number> {
     String(each.weight),
     each.store === store ? 'this node' : '',
   ])
-  for (const line of tableLines(COLUMNS, rows, context.width)) await context.say(line)
+  for (const line of tableLines(COLUMNS, rows, context.width)) await context.print(line)
   const { owned, unsure, kept, of } = mesh.ranges
-  const doubt = unsure === 0 ? '' : ` (${unsure} unconfirmed)`
-  await context.say(`\nThis node owns ${owned} of ${of} hash ranges${doubt} and stores replicas of ${kept}.`)
-  for (const { code, line } of mesh.refusals) await context.say(context.paint('yellow', `${code}: ${line}`))
+  const unconfirmed = unsure === 0 ? '' : ` (${unsure} unconfirmed)`
+  await context.print(
+    `\nThis node owns ${owned} of ${of} hash ranges${unconfirmed} and stores replicas of ${kept}.`,
+  )
+  for (const { code, line } of mesh.refusals) await context.print(context.paint('yellow', `${code}: ${line}`))
   return EXIT.done
 }
 
-const LOOK_MS = 250
+const DRAIN_POLL_MS = 250
 
 /**
  * `carillon drain`: makes a node leave its mesh and prints the progress. Draining continues if this command is
@@ -59,19 +61,19 @@ export async function drain(context: CommandContext): Promise<number> {
   const limitMs = context.flags.duration('--timeout') ?? Number.POSITIVE_INFINITY
   const node = await findNode(context, { whose: 'one' })
   const until = context.now + limitMs
-  let told: string | undefined
-  for (let view = await node.drain(); ; view = await next(node, told)) {
-    const text = textOf(view)
-    if (text !== told) await tell(context, view, text)
-    told = text
+  let lastStatus: string | undefined
+  for (let view = await node.drain(); ; view = await pollDrain(node, lastStatus)) {
+    const text = drainStatusText(view)
+    if (text !== lastStatus) await printDrainStatus(context, view, text)
+    lastStatus = text
     if (view.step === 'left') return EXIT.done
     if (context.now >= until) {
       context.warn(
-        `carillon: The node did not drain within ${lengthText(limitMs)} (${text}). Draining continues in the background. Run \`carillon drain\` again to see progress.`,
+        `carillon: The node did not drain within ${formatDuration(limitMs)} (${text}). Draining continues in the background. Run \`carillon drain\` again to see progress.`,
       )
       return EXIT.failed
     }
-    await context.world.sleep(LOOK_MS)
+    await context.world.sleep(DRAIN_POLL_MS)
   }
 }
 
@@ -79,31 +81,31 @@ export async function drain(context: CommandContext): Promise<number> {
  * A node keeps responding for a while after it has left the mesh, so a lost connection may mean a crash and is an
  * error.
  */
-async function next(node: RemoteNode, told: string | undefined): Promise<DrainView> {
+async function pollDrain(node: RemoteNode, lastStatus: string | undefined): Promise<DrainView> {
   try {
     return await node.drain()
   } catch (error) {
     if (!isCarillonError(error, 'UNREACHABLE') && !isCarillonError(error, 'CLOSED')) throw error
-    const why = `The node stopped responding before it confirmed leaving the mesh (last status: ${told}). Check with \`carillon peers\` on another node.`
+    const why = `The node stopped responding before it confirmed leaving the mesh (last status: ${lastStatus}). Check with \`carillon peers\` on another node.`
     throw new CliError(EXIT.unreachable, 'UNREACHABLE', why)
   }
 }
 
-async function tell(context: CommandContext, view: DrainView, text: string): Promise<void> {
-  if (context.json) await context.data(view)
-  else await context.say(text)
+async function printDrainStatus(context: CommandContext, view: DrainView, text: string): Promise<void> {
+  if (context.json) await context.printJson(view)
+  else await context.print(text)
 }
 
-function textOf({ step, acting, running, holding }: DrainView): string {
+function drainStatusText({ step, acting, running, holding }: DrainView): string {
   switch (step) {
     case 'ranges':
       return acting === 0
         ? 'transferring ownership'
-        : `transferring ownership: ${counted(acting, 'range')} left`
+        : `transferring ownership: ${pluralize(acting, 'range')} left`
     case 'runs':
-      return `waiting for ${counted(running, 'run')} to finish`
+      return `waiting for ${pluralize(running, 'run')} to finish`
     case 'copies':
-      return `waiting for other nodes to replicate ${counted(holding, 'hash range')}`
+      return `waiting for other nodes to replicate ${pluralize(holding, 'hash range')}`
     case 'leaving':
       return 'leaving'
     case 'left':
@@ -114,9 +116,9 @@ function textOf({ step, acting, running, holding }: DrainView): string {
 /** `carillon forget`: removes members that will never return from the mesh. */
 export async function forget(context: CommandContext, [who = '']: readonly string[]): Promise<number> {
   const forgotten = await (await findNode(context)).forget(who)
-  if (context.json) await context.data({ forgotten })
+  if (context.json) await context.printJson({ forgotten })
   for (const { store, node } of forgotten)
-    await context.tell(`removed member ${store} (node ${shortNode(node)}) from the mesh`)
+    await context.printUnlessJson(`removed member ${store} (node ${shortNode(node)}) from the mesh`)
   return EXIT.done
 }
 
@@ -126,12 +128,12 @@ export async function forget(context: CommandContext, [who = '']: readonly strin
  */
 export async function recover(context: CommandContext): Promise<number> {
   if (!context.flags.has('--i-accept-duplicates'))
-    throw wrongUse(
+    throw usageError(
       'Some runs may execute twice after recovery, because only the lost nodes knew that they had run. Pass --i-accept-duplicates to confirm.',
     )
   const missed = await (await findNode(context)).recover({ acceptDuplicates: true })
-  if (context.json) await context.data({ missed })
-  await context.tell(
+  if (context.json) await context.printJson({ missed })
+  await context.printUnlessJson(
     `This node now coordinates at-most-once and exactly-once tasks, replacing ${missed.map(id => shortNode(id)).join(', ')}.`,
   )
   return EXIT.done
@@ -151,7 +153,7 @@ const LIST_COLUMNS = [{ title: 'node' }, { title: 'state' }, { title: 'replica' 
 /** `carillon ring`: shows how hash ranges are distributed over the nodes, or the owner and replicas for one task ID. */
 export async function ring(context: CommandContext, [id]: readonly string[]): Promise<number> {
   const view = await (await findNode(context)).ring(id)
-  if (context.json) await context.data(view)
+  if (context.json) await context.printJson(view)
   else if (view.range === null) await showNodes(context, view)
   else await showRange(context, view.range, view)
   return EXIT.done
@@ -166,12 +168,12 @@ async function showNodes(context: CommandContext, view: RingView): Promise<void>
     `${(share * 100).toFixed(1)} %`,
     String(kept),
   ])
-  for (const line of tableLines(NODE_COLUMNS, rows, context.width)) await context.say(line)
-  await context.say(
+  for (const line of tableLines(NODE_COLUMNS, rows, context.width)) await context.print(line)
+  await context.print(
     `\n${view.ranges} hash ranges, with up to ${view.replicas} replicas each. ${balanceOf(view)}`,
   )
   if (view.unowned > 0)
-    await context.say(
+    await context.print(
       context.paint('yellow', `Hash ranges (groups of tasks) that no node is scheduling: ${view.unowned}`),
     )
 }
@@ -189,23 +191,25 @@ async function showRange(
   { id, range, list }: RangeView,
   { ranges: of, nodes }: RingView,
 ): Promise<void> {
-  await context.say(`${printable(id)} is in range ${range} of ${of}\n`)
+  await context.print(`${printable(id)} is in range ${range} of ${of}\n`)
   const rows = list.map(({ node, state, ready, acts }) => [
     nodeNamer(nodes)(node),
     state,
     ready === null ? 'unknown' : ready ? 'ready' : 'syncing',
     acts ? 'owner' : '',
   ])
-  for (const line of tableLines(LIST_COLUMNS, rows, context.width)) await context.say(line)
+  for (const line of tableLines(LIST_COLUMNS, rows, context.width)) await context.print(line)
   if (!list.some(({ acts }) => acts))
-    await context.say(context.paint('yellow', '\nNo node is currently responsible for scheduling this task.'))
+    await context.print(
+      context.paint('yellow', '\nNo node is currently responsible for scheduling this task.'),
+    )
 }
 
 /** `carillon token`: prints only the join token, so that a script can capture it with `$(...)`. */
 export async function token(context: CommandContext): Promise<number> {
   const node = await findNode(context)
   const text = await node.token({ ttl: context.flags.text('--ttl') })
-  if (context.json) await context.data({ token: text })
-  else await context.say(text)
+  if (context.json) await context.printJson({ token: text })
+  else await context.print(text)
   return EXIT.done
 }

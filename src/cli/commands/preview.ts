@@ -4,28 +4,32 @@
 
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
-import { byName, type CalendarsByName } from '../../model/task/schedule/calendars/calendar.ts'
-import { Exceptions, MOVE_MS_MAX } from '../../model/task/schedule/calendars/exceptions.ts'
-import { type ClockChange, nextClockChange, nightText } from '../../model/task/schedule/clock-changes.ts'
+import { type CalendarsByName, indexCalendars } from '../../model/task/schedule/calendars/calendar.ts'
+import { MOVE_MS_MAX, ScheduleExceptions } from '../../model/task/schedule/calendars/exceptions.ts'
+import {
+  type ClockChange,
+  clockChangeEffectText,
+  nextClockChange,
+} from '../../model/task/schedule/clock-changes.ts'
 import { parseInterval } from '../../model/task/schedule/cron-advice.ts'
-import { exactLength } from '../../model/task/schedule/duration.ts'
+import { formatExactDuration } from '../../model/task/schedule/duration.ts'
 import {
   type OccurrenceSpec,
   recurrenceOf,
-  recurrenceWith,
+  recurrenceWithExceptions,
   scheduleOf,
 } from '../../model/task/schedule/recurrence.ts'
 import { calendarsOf, type RecurringSchedule, zoneNameOf } from '../../model/task/schedule/schedule.ts'
 import { checkZone } from '../../model/task/schedule/zone.ts'
 import { idsText, isWhen } from '../../model/task/when.ts'
-import { CliError, durationOf, EXIT, wrongUse } from '../arguments.ts'
+import { CliError, EXIT, parseDurationArg, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { Flag } from '../flags.ts'
-import { instantOf } from '../instants.ts'
+import { parseTimeArg } from '../instants.ts'
 import type { RemoteNode } from '../remote.ts'
-import { lengthText, relativeText, scheduleText, utcText, wallText } from '../texts.ts'
-import { isLocalRule, tellOtherReading } from './schedule.ts'
+import { formatDuration, relativeText, scheduleText, utcText, wallText } from '../texts.ts'
+import { isLocalRule, warnIfQuartzDiffers } from './schedule.ts'
 
 export async function preview(context: CommandContext, [word]: readonly string[]): Promise<number> {
   const { flags, now } = context
@@ -34,29 +38,29 @@ export async function preview(context: CommandContext, [word]: readonly string[]
   const count = flags.number('--count', 1, 10_000) ?? 5
   const place = { now, zone: flags.text('--tz') ?? context.zone, side: 'future' } as const
   // Subtract 1 ms to include an occurrence exactly at `--from`.
-  const from = flags.read('--from', (text, flag) => instantOf(text, flag, place) - 1) ?? now
+  const from = flags.read('--from', (text, flag) => parseTimeArg(text, flag, place) - 1) ?? now
   // A single word with a letter must be a task ID. The only one-word patterns are macros such as @daily.
   const isId = /^(?=.*[a-z])[\w.:~/-]+$/i.test(pattern ?? '')
   const given = [pattern, every, flags.text('--cron'), flags.text('--rrule'), flags.text('--id')].filter(
     each => each !== undefined,
   )
   if (given.length !== 1)
-    throw wrongUse(
+    throw usageError(
       "preview needs exactly one of: a quoted cron pattern, --rrule, --every or --id. Example: carillon preview '0 9 * * 1-5' --tz Europe/Paris",
     )
   const task = flags.text('--id') ?? (isId ? pattern : undefined)
   const written = {
-    ...(every !== undefined && { every: durationOf(every, '--every', parseInterval) }),
+    ...(every !== undefined && { every: parseDurationArg(every, '--every', parseInterval) }),
     ...(pattern !== undefined && { [/\b(?:FREQ=|RDATE[:;])/i.test(pattern) ? 'rrule' : 'cron']: pattern }),
   }
   const found = await (task === undefined
-    ? ofFlags(context, written, { from, count, every })
-    : ofTask(context, task, { from, count }))
+    ? previewFromFlags(context, written, { from, count, every })
+    : previewTask(context, task, { from, count }))
   const { instants, zone, what, schedule, leftOut = [] } = found
-  tellOtherReading(context, schedule?.kind === 'cron' ? schedule.pattern : undefined)
-  const nights = nightsOf(found, from)
+  warnIfQuartzDiffers(context, schedule?.kind === 'cron' ? schedule.pattern : undefined)
+  const nights = relevantTransitions(found, from)
   if (context.json) {
-    await context.data({
+    await context.printJson({
       schedule: what,
       zone,
       instants,
@@ -65,26 +69,26 @@ export async function preview(context: CommandContext, [word]: readonly string[]
     })
     return EXIT.done
   }
-  if (found.note !== undefined) await context.say(found.note)
+  if (found.note !== undefined) await context.print(found.note)
   if (instants.length === 0) {
-    if (found.note === undefined) await context.say(`${what} has no upcoming occurrences`)
+    if (found.note === undefined) await context.print(`${what} has no upcoming occurrences`)
     return EXIT.done
   }
   for (const at of instants) {
     while (leftOut[0] !== undefined && leftOut[0].at < at)
-      await context.say(context.paint('yellow', leftOutLine(leftOut.shift() as LeftOut, zone)))
+      await context.print(context.paint('yellow', exclusionLine(leftOut.shift() as Exclusion, zone)))
     // Print a DST transition before all occurrences of its day, including those that precede the transition.
     while (nights[0] !== undefined && nights[0].day <= wallText(at, nights[0].tz).slice(0, 10))
-      await context.say(context.paint('yellow', nightLine(nights.shift() as Night)))
+      await context.print(context.paint('yellow', transitionLine(nights.shift() as DstTransition)))
     const local = zone === 'UTC' ? '' : `${wallText(at, zone)} ${zone}  `
-    await context.say(`${local}${utcText(at)}  ${context.paint('dim', relativeText(at, context.now))}`)
+    await context.print(`${local}${utcText(at)}  ${context.paint('dim', relativeText(at, context.now))}`)
   }
-  for (const each of leftOut) await context.say(context.paint('yellow', leftOutLine(each, zone)))
+  for (const each of leftOut) await context.print(context.paint('yellow', exclusionLine(each, zone)))
   return EXIT.done
 }
 
 /** A daylight saving time (DST) transition. */
-interface Night extends ClockChange {
+interface DstTransition extends ClockChange {
   readonly day: string
   readonly tz: string
   /** Describes how the schedule treats the local times that the transition skips or repeats. */
@@ -92,13 +96,13 @@ interface Night extends ClockChange {
 }
 
 /** Returns the DST transitions that affect the schedule or fall on the day of an occurrence. */
-function nightsOf({ schedule, instants }: Preview, from: number): Night[] {
+function relevantTransitions({ schedule, instants }: Preview, from: number): DstTransition[] {
   const last = instants.at(-1)
   if (schedule === undefined || schedule.kind !== 'cron' || last === undefined) return []
   const { tz } = schedule
   const dayOf = (at: number): string => wallText(at, tz).slice(0, 10)
   const days = new Set(instants.map(dayOf))
-  const nights: Night[] = []
+  const nights: DstTransition[] = []
   for (
     let change = nextClockChange(tz, from);
     change !== undefined;
@@ -106,18 +110,18 @@ function nightsOf({ schedule, instants }: Preview, from: number): Night[] {
   ) {
     const day = dayOf(change.at)
     if (day > dayOf(last)) break
-    const what = nightText(schedule, change)
+    const what = clockChangeEffectText(schedule, change)
     if (what !== undefined || days.has(day)) nights.push({ ...change, day, tz, ...(what && { what }) })
   }
   return nights
 }
 
-function nightLine({ day, tz, byMs, what }: Night): string {
-  const change = `${day}  the clocks of ${tz} go ${byMs > 0 ? 'forward' : 'back'} by ${lengthText(byMs)}`
+function transitionLine({ day, tz, byMs, what }: DstTransition): string {
+  const change = `${day}  the clocks of ${tz} go ${byMs > 0 ? 'forward' : 'back'} by ${formatDuration(byMs)}`
   return what === undefined ? change : `${change}: ${what}`
 }
 
-interface Wanted {
+interface PreviewRequest {
   /** Only occurrences after this time are listed. */
   readonly from: number
   readonly count: number
@@ -132,46 +136,50 @@ interface Preview {
   /** An explanation to print above the occurrences. */
   readonly note?: string | undefined
   readonly schedule?: RecurringSchedule
-  readonly leftOut?: LeftOut[]
+  readonly leftOut?: Exclusion[]
 }
 
 /** Previews a cron pattern, RRULE or interval given on the command line. */
-async function ofFlags(
+async function previewFromFlags(
   context: CommandContext,
   given: { readonly every?: number },
-  wanted: Wanted,
+  wanted: PreviewRequest,
 ): Promise<Preview> {
   const { flags, now } = context
-  const isHere = isLocalRule(flags, (given as { rrule?: string }).rrule ?? flags.text('--rrule'))
-  const tz = flags.text('--tz') ?? (isHere ? context.zone : undefined)
+  const isLocalZone = isLocalRule(flags, (given as { rrule?: string }).rrule ?? flags.text('--rrule'))
+  const tz = flags.text('--tz') ?? (isLocalZone ? context.zone : undefined)
   try {
     checkZone(tz ?? 'UTC')
     const start = (flag: Flag): number | undefined =>
-      flags.read(flag, text => instantOf(text, flag, { now, zone: tz ?? context.zone, side: 'future' }))
+      flags.read(flag, text => parseTimeArg(text, flag, { now, zone: tz ?? context.zone, side: 'future' }))
     const options = { ...flags.options<object>(start), ...given } as OccurrenceSpec
     // For an interval without calendars, `--tz` affects only how times are displayed.
     const isShownOnly = 'every' in options && (options.except ?? options.only) === undefined
     const spec = isShownOnly ? { ...options, dst: undefined } : { ...options, tz }
     const schedule = scheduleOf(JSON.parse(JSON.stringify(spec)) as OccurrenceSpec, wanted.from)
     const calendars = await calendarsFor(context, schedule)
-    const recurrence = recurrenceWith(schedule, '', calendars)
+    const recurrence = recurrenceWithExceptions(schedule, '', calendars)
     const instants: number[] = []
     for (let at = recurrence.next(wanted.from); at !== undefined; at = recurrence.next(at))
       if (instants.push(at) === wanted.count) break
     const what = schedule.kind === 'cron' ? schedule.pattern : `every ${wanted.every}`
-    const leftOut = leftOutOf(schedule, '', calendars, wanted.from, instants)
+    const leftOut = findExclusions(schedule, '', calendars, wanted.from, instants)
     return { instants, zone: tz ?? zoneNameOf(schedule), what, schedule, leftOut }
   } catch (error) {
-    if (isCarillonError(error, 'INVALID')) throw wrongUse(error.message)
+    if (isCarillonError(error, 'INVALID')) throw usageError(error.message)
     throw error
   }
 }
 
-async function ofTask(context: CommandContext, id: string, { from, count }: Wanted): Promise<Preview> {
+async function previewTask(
+  context: CommandContext,
+  id: string,
+  { from, count }: PreviewRequest,
+): Promise<Preview> {
   const { flags } = context
   const other = (['--except', '--only', '--otherwise', '--start'] as const).find(flag => flags.has(flag))
   if (other !== undefined)
-    throw wrongUse(`${other} cannot be used to preview an existing task. Use it with a pattern instead.`)
+    throw usageError(`${other} cannot be used to preview an existing task. Use it with a pattern instead.`)
   const node = await findNode(context)
   const task = await node.task(id)
   if (task === null)
@@ -191,7 +199,7 @@ async function ofTask(context: CommandContext, id: string, { from, count }: Want
   if (nextAt === null) return { instants: [], zone, what }
   if (schedule.kind === 'at') return { instants: nextAt > from ? [nextAt] : [], zone, what }
   const calendars = await calendarsFor(context, schedule, node)
-  const recurrence = recurrenceWith(schedule, id, calendars)
+  const recurrence = recurrenceWithExceptions(schedule, id, calendars)
   const left = schedule.max === undefined ? Number.POSITIVE_INFINITY : schedule.max - task.occurrences
   const instants: number[] = []
   // With `max`, the remaining occurrences must be counted from the task's next occurrence, even if `--from` is later.
@@ -205,8 +213,15 @@ async function ofTask(context: CommandContext, id: string, { from, count }: Want
   const note =
     byMs === undefined
       ? undefined
-      : `Automatic jitter delays each occurrence by ${exactLength(byMs)}. This offset was chosen when ${id} was scheduled.`
-  return { instants, zone, what, note, schedule, leftOut: leftOutOf(schedule, id, calendars, from, instants) }
+      : `Automatic jitter delays each occurrence by ${formatExactDuration(byMs)}. This offset was chosen when ${id} was scheduled.`
+  return {
+    instants,
+    zone,
+    what,
+    note,
+    schedule,
+    leftOut: findExclusions(schedule, id, calendars, from, instants),
+  }
 }
 
 async function calendarsFor(
@@ -215,14 +230,14 @@ async function calendarsFor(
   node?: RemoteNode,
 ): Promise<CalendarsByName> {
   if (calendarsOf(schedule).length === 0) return new Map()
-  return byName(await (node ?? (await findNode(context))).calendars.list())
+  return indexCalendars(await (node ?? (await findNode(context))).calendars.list())
 }
 
 /**
  * An occurrence that is skipped or moved. With `isSeveral`, it also represents the following ones that have the same
  * reason.
  */
-interface LeftOut {
+interface Exclusion {
   readonly at: number
   readonly why: string
   readonly movedTo?: number
@@ -230,29 +245,33 @@ interface LeftOut {
 }
 
 /** The maximum number of exclusions listed between two occurrences. */
-const LEFT_OUT_MAX = 3
+const EXCLUSIONS_MAX = 3
 
-function leftOutOf(
+function findExclusions(
   schedule: RecurringSchedule,
   id: string,
   calendars: CalendarsByName,
   from: number,
   instants: readonly number[],
-): LeftOut[] {
+): Exclusion[] {
   const own = recurrenceOf(schedule, id)
-  const exceptions = new Exceptions(schedule, own, calendars)
+  const exceptions = new ScheduleExceptions(schedule, own, calendars)
   const last = instants.at(-1)
   const behind = last === undefined || schedule.otherwise !== 'previous' ? [] : [last + MOVE_MS_MAX]
   const all = [...instants, ...behind].flatMap((until, i) => {
-    const found: LeftOut[] = []
+    const found: Exclusion[] = []
     const after = instants[i - 1] ?? from
     const moved =
       schedule.otherwise === undefined || schedule.skips === undefined
         ? undefined
         : exceptions.unskipped().next(after)
     let at = Math.min(own.next(after) ?? until, moved ?? until)
-    for (let n = 0; at < until && n < 100 && found.length <= LEFT_OUT_MAX; n++, at = own.next(at) ?? until) {
-      const why = exceptions.against(at)?.text
+    for (
+      let n = 0;
+      at < until && n < 100 && found.length <= EXCLUSIONS_MAX;
+      n++, at = own.next(at) ?? until
+    ) {
+      const why = exceptions.exclusionAt(at)?.text
       const before = found.at(-1)
       if (why !== undefined && why === before?.why) found[found.length - 1] = { ...before, isSeveral: true }
       else if (why !== undefined) {
@@ -260,13 +279,13 @@ function leftOutOf(
         found.push({ at, why, ...(movedTo !== undefined && movedTo !== at && { movedTo }) })
       }
     }
-    return found.slice(0, LEFT_OUT_MAX)
+    return found.slice(0, EXCLUSIONS_MAX)
   })
   // After the last listed occurrence, keep only the exclusions that move a run back into the listed period.
   return all.filter(({ at, movedTo = at }) => Math.min(at, movedTo) <= (last ?? 0))
 }
 
-function leftOutLine({ at, why, movedTo, isSeveral }: LeftOut, zone: string): string {
+function exclusionLine({ at, why, movedTo, isSeveral }: Exclusion, zone: string): string {
   const what = movedTo === undefined ? 'no run' : `moved to ${wallText(movedTo, zone)}`
   return printable(`${wallText(at, zone)}${isSeveral ? ' onward' : ''}  ${what}: ${why}`)
 }

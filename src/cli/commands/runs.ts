@@ -8,25 +8,25 @@ import { printable } from '../../lib/text.ts'
 import type { RunsFilter } from '../../model/task/options/run-filter.ts'
 import { isRunEnd, type RunState } from '../../model/task/states.ts'
 import type { RunCount, RunView } from '../../model/task/views.ts'
-import { EXIT, given, wrongUse } from '../arguments.ts'
-import { type CommandContext, sayJsonArray } from '../context.ts'
+import { EXIT, omitUndefined, usageError } from '../arguments.ts'
+import { type CommandContext, printJsonArray } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { Flag } from '../flags.ts'
-import { instantOf } from '../instants.ts'
+import { parseTimeArg } from '../instants.ts'
 import { outcomeText, paintState, shortJson } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
 import { tableLines } from '../table.ts'
-import { commandOfTask, commandsOf, lengthText, relativeText, wallText } from '../texts.ts'
-import { idOrKey, namesOf, runLines, runs as runsOfTask } from './show.ts'
+import { commandOfTask, fetchCommands, formatDuration, relativeText, wallText } from '../texts.ts'
+import { fetchNodeNamer, resolveIdOrKey, runLines, runs as runsOfTask } from './show.ts'
 
-const LIMIT = 100
+const DEFAULT_LIMIT = 100
 
 export async function runs(context: CommandContext, ids: readonly string[]): Promise<number> {
   const { flags, now, zone } = context
   const [id] = ids
-  const refuse = (why: string, ...others: Flag[]): void => {
+  const rejectFlags = (why: string, ...others: Flag[]): void => {
     const found = others.find(flag => flags.has(flag))
-    if (found !== undefined) throw wrongUse(`${found} ${why}`)
+    if (found !== undefined) throw usageError(`${found} ${why}`)
   }
   const filter = flags.texts<RunsFilter>(
     '--since',
@@ -38,77 +38,86 @@ export async function runs(context: CommandContext, ids: readonly string[]): Pro
     '--node',
   )
   if (id !== undefined) {
-    refuse('applies to all tasks and cannot be combined with an ID.', '--name', '--tag', '--key', '--counts')
+    rejectFlags(
+      'applies to all tasks and cannot be combined with an ID.',
+      '--name',
+      '--tag',
+      '--key',
+      '--counts',
+    )
     if (Object.keys(filter).length === 0) return runsOfTask(context, ids)
   }
-  const most = flags.number('--limit', 1, 10_000_000) ?? LIMIT
+  const maxRuns = flags.number('--limit', 1, 10_000_000) ?? DEFAULT_LIMIT
   const state = flags.text<RunState>('--state')
   if (state !== undefined && !isRunEnd(state)) {
-    refuse(
+    rejectFlags(
       `applies only to finished runs and cannot be combined with --state ${state}.`,
       '--since',
       '--until',
       '--counts',
     )
-    return sayRunning(context, await findNode(context), { ...filter, state, id }, most)
+    return printUnfinishedRuns(context, await findNode(context), { ...filter, state, id }, maxRuns)
   }
   const past = { now, zone, side: 'past' } as const
-  const since = flags.read('--since', (text, flag) => instantOf(text, flag, past))
-  const until = flags.read('--until', (text, flag) => instantOf(text, flag, { ...past, since }))
-  const asked: RunsFilter = given({ ...filter, since, until })
+  const since = flags.read('--since', (text, flag) => parseTimeArg(text, flag, past))
+  const until = flags.read('--until', (text, flag) => parseTimeArg(text, flag, { ...past, since }))
+  const query: RunsFilter = omitUndefined({ ...filter, since, until })
   const node = await findNode(context)
-  if (flags.has('--counts')) return sayCounts(context, await node.runs(asked).counts())
+  if (flags.has('--counts')) return printCounts(context, await node.runs(query).counts())
   const history =
     id === undefined
-      ? node.runs({ ...asked, limit: most })
-      : ofTask(node, await idOrKey(node, id), asked, most)
-  if (!context.json) return sayTable(context, node, history, most, id !== undefined)
-  await sayJsonArray(context, history)
+      ? node.runs({ ...query, limit: maxRuns })
+      : taskHistory(node, await resolveIdOrKey(node, id), query, maxRuns)
+  if (!context.json) return printHistory(context, node, history, maxRuns, id !== undefined)
+  await printJsonArray(context, history)
   return EXIT.done
 }
 
 /** Yields the runs of exactly this task. The history query alone would also match on part of an ID. */
-async function* ofTask(
+async function* taskHistory(
   node: RemoteNode,
   id: string,
-  asked: RunsFilter,
-  most: number,
+  query: RunsFilter,
+  maxRuns: number,
 ): AsyncGenerator<RunView> {
   let count = 0
-  for await (const run of node.runs({ ...asked, task: id })) {
+  for await (const run of node.runs({ ...query, task: id })) {
     if (run.task !== id && run.backfillOf !== id) continue
     yield run
-    if (++count >= most) return
+    if (++count >= maxRuns) return
   }
   // This call rejects for an unknown ID, so that a typo is not reported as "no matching runs".
   if (count === 0) await node.runs(id, { limit: 1 })
 }
 
-async function sayTable(
+async function printHistory(
   context: CommandContext,
   node: RemoteNode,
   runs: AsyncIterable<RunView>,
-  most: number,
+  maxRuns: number,
   isOneTask: boolean,
 ): Promise<number> {
   const list: RunView[] = []
   for await (const run of runs) list.push(run)
   if (list.length === 0) {
-    await context.say(
-      context.aimed(
+    await context.print(
+      context.withConnectionFlags(
         'No matching runs. `carillon runs --counts` also counts runs whose details were not retained.',
       ),
     )
     return EXIT.done
   }
   // For a single task, show the run IDs, which `retry` and `explain` accept.
-  const lines = isOneTask ? runLines(context, list) : endedLines(context, list, await commandsOf(node, list))
-  for (const line of lines) await context.say(line)
-  if (list.length >= most) await context.tell(`Showing the newest ${most}. Use --limit to see more.`)
+  const lines = isOneTask
+    ? runLines(context, list)
+    : historyLines(context, list, await fetchCommands(node, list))
+  for (const line of lines) await context.print(line)
+  if (list.length >= maxRuns)
+    await context.printUnlessJson(`Showing the newest ${maxRuns}. Use --limit to see more.`)
   return EXIT.done
 }
 
-function endedLines(
+function historyLines(
   context: CommandContext,
   runs: readonly RunView[],
   commands: ReadonlyMap<string, string>,
@@ -133,8 +142,8 @@ function endedLines(
     run.name,
     run.task,
     commands.get(run.task) ?? '',
-    run.latenessMs === undefined ? '' : lengthText(run.latenessMs),
-    run.startedAt === null || run.endedAt === null ? '' : lengthText(run.endedAt - run.startedAt),
+    run.latenessMs === undefined ? '' : formatDuration(run.latenessMs),
+    run.startedAt === null || run.endedAt === null ? '' : formatDuration(run.endedAt - run.startedAt),
     run.worker ?? '',
     // A backfill's task ID does not show the occurrence in readable form.
     run.backfillOf === undefined
@@ -146,13 +155,13 @@ function endedLines(
   )
 }
 
-async function sayCounts(context: CommandContext, counts: readonly RunCount[]): Promise<number> {
+async function printCounts(context: CommandContext, counts: readonly RunCount[]): Promise<number> {
   if (context.json) {
-    await context.data(counts)
+    await context.printJson(counts)
     return EXIT.done
   }
   if (counts.length === 0) {
-    await context.say('No finished runs.')
+    await context.print('No finished runs.')
     return EXIT.done
   }
   const states = ['completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown'] as const
@@ -168,7 +177,7 @@ async function sayCounts(context: CommandContext, counts: readonly RunCount[]): 
   ])
   const paint = (text: string, _: number, row: number): string =>
     row < 0 ? context.paint('bold', text) : text
-  for (const line of tableLines(columns, rows, context.width, paint)) await context.say(line)
+  for (const line of tableLines(columns, rows, context.width, paint)) await context.print(line)
   return EXIT.done
 }
 
@@ -198,25 +207,27 @@ const RUNNING_COLUMNS = [
 ]
 
 /** Prints the unfinished runs in the given state across the mesh, oldest first. */
-async function sayRunning(
+async function printUnfinishedRuns(
   context: CommandContext,
   node: RemoteNode,
   filter: RunningFilter,
   limit: number,
 ): Promise<number> {
-  const all = await runningNow(node, filter)
+  const all = await fetchUnfinishedRuns(node, filter)
   const shown = all.slice(0, limit)
   const runs = shown.map(({ run }) => run)
   if (context.json) {
-    await sayJsonArray(context, runs)
+    await printJsonArray(context, runs)
     return EXIT.done
   }
   if (runs.length === 0) {
-    await context.say(filter.state === 'running' ? 'No runs are in flight.' : `No runs are ${filter.state}.`)
+    await context.print(
+      filter.state === 'running' ? 'No runs are in flight.' : `No runs are ${filter.state}.`,
+    )
     return EXIT.done
   }
   const { now, zone } = context
-  const nameOf = await namesOf(node)
+  const nameOf = await fetchNodeNamer(node)
   const areCommands = shown.some(({ command }) => command !== '')
   const columns = RUNNING_COLUMNS.map(column =>
     column.title === 'COMMAND' && !areCommands ? { ...column, title: '' } : column,
@@ -224,7 +235,7 @@ async function sayRunning(
   const rows = shown.map(
     ({ run: { startedAt, scheduledAt, name, task, attempt, node: ranBy, worker, progress }, command }) => [
       wallText(startedAt ?? scheduledAt, zone),
-      lengthText(Math.max(0, now - (startedAt ?? scheduledAt))),
+      formatDuration(Math.max(0, now - (startedAt ?? scheduledAt))),
       name,
       task,
       command,
@@ -237,13 +248,15 @@ async function sayRunning(
   const lines = tableLines(columns, rows, context.width, (text, _, row) =>
     row < 0 ? context.paint('bold', text) : text,
   )
-  for (const line of lines) await context.say(line)
+  for (const line of lines) await context.print(line)
   if (all.length > runs.length)
-    await context.tell(`Showing the first ${runs.length} of ${all.length}. Use --limit to see more.`)
+    await context.printUnlessJson(
+      `Showing the first ${runs.length} of ${all.length}. Use --limit to see more.`,
+    )
   return EXIT.done
 }
 
-async function runningNow(
+async function fetchUnfinishedRuns(
   node: RemoteNode,
   { state, id, name, tag, key, node: wanted = '' }: RunningFilter,
 ): Promise<Running[]> {
@@ -273,17 +286,17 @@ const FAILURE_COLUMNS = [
 export async function failures(context: CommandContext): Promise<number> {
   const past = { now: context.now, zone: context.zone, side: 'past' } as const
   const since = context.flags.read('--since', (text, flag) =>
-    new Date(instantOf(text, flag, past)).toISOString(),
+    new Date(parseTimeArg(text, flag, past)).toISOString(),
   )
   const node = await findNode(context)
   const found = await node.failures(
-    given({ since, ...context.flags.texts<FailureFilter>('--name', '--tag') }),
+    omitUndefined({ since, ...context.flags.texts<FailureFilter>('--name', '--tag') }),
   )
   if (context.json) {
-    await context.data(found)
+    await context.printJson(found)
     return EXIT.done
   }
-  if (found.failures.length === 0) await context.say('No failed runs are awaiting a manual retry.')
+  if (found.failures.length === 0) await context.print('No failed runs are awaiting a manual retry.')
   const rows = found.failures.map(({ id, name, error, message, count, lastAt }) => [
     String(count),
     name,
@@ -292,13 +305,15 @@ export async function failures(context: CommandContext): Promise<number> {
     printable(`${error.name}: ${message ?? error.message}`),
   ])
   if (rows.length > 0) {
-    for (const line of tableLines(FAILURE_COLUMNS, rows, context.width)) await context.say(line)
+    for (const line of tableLines(FAILURE_COLUMNS, rows, context.width)) await context.print(line)
     if (!found.isWhole)
-      await context.say('More failures exist. Narrow the list with --since, --name or --tag.')
-    await context.say(
+      await context.print('More failures exist. Narrow the list with --since, --name or --tag.')
+    await context.print(
       context.paint(
         'dim',
-        context.aimed('Retry one group with `carillon retry --failure ID`, or every group with `--all`.'),
+        context.withConnectionFlags(
+          'Retry one group with `carillon retry --failure ID`, or every group with `--all`.',
+        ),
       ),
     )
   }

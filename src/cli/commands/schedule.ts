@@ -8,114 +8,114 @@ import type { ScheduledBody } from '../../api/contracts/common-calls.ts'
 import { nearest } from '../../lib/nearest.ts'
 import { printable } from '../../lib/text.ts'
 import type { RetryOptions, TaskOptions } from '../../model/task/options/options.ts'
-import { byName } from '../../model/task/schedule/calendars/calendar.ts'
+import { indexCalendars } from '../../model/task/schedule/calendars/calendar.ts'
 import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
 import { parseInterval } from '../../model/task/schedule/cron-advice.ts'
-import { asQuartzMeansIt } from '../../model/task/schedule/foreign/cron-fields.ts'
+import { quartzInterpretation } from '../../model/task/schedule/foreign/cron-fields.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
-import { PIECE_NAME } from '../../model/task/steps/pieces.ts'
-import { awaitedOf, whenText } from '../../model/task/when.ts'
-import { CliError, durationOf, EXIT, given, jsonOf, wrongUse } from '../arguments.ts'
+import { CHUNK_TASK_NAME } from '../../model/task/steps/pieces.ts'
+import { dependencyIdsOf, whenText } from '../../model/task/when.ts'
+import { CliError, EXIT, omitUndefined, parseDurationArg, parseJsonArg, usageError } from '../arguments.ts'
 import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { type Flag, type Flags, longFlag } from '../flags.ts'
-import { instantOf, isOfZone, lastInstantOf } from '../instants.ts'
+import { dependsOnZone, parseEndTimeArg, parseTimeArg } from '../instants.ts'
 import { ProgressBar, waitForEnd, waitMaxOf } from '../progress.ts'
 import { type RemoteNode, scheduleAll } from '../remote.ts'
 import { requireImportRole } from '../require-role.ts'
-import { NODE } from '../specs/options.ts'
+import { CONNECTION_OPTIONS } from '../specs/options.ts'
 import { instantText } from '../texts.ts'
 import { warnIfFrozen } from './freeze.ts'
 
-const CHUNK = 500
-const CHUNK_LENGTH_MAX = 2_000_000
+const BATCH_TASKS_MAX = 500
+const BATCH_LENGTH_MAX = 2_000_000
 const TASKS_MAX = 1_000_000
 /** The maximum number of rejections to print. Every task in a long file may have the same mistake. */
-const REFUSALS_MAX = 20
+const REJECTIONS_SHOWN_MAX = 20
 
 /** Keeps `--at now` from being reported as a time in the past. */
-const PAST_MS = 1000
+const PAST_TOLERANCE_MS = 1000
 
 export async function schedule(context: CommandContext, [name]: readonly string[]): Promise<number> {
   const { flags } = context
   const file = flags.text('--file')
   if ([name, flags.text('--command'), file].filter(each => each !== undefined).length !== 1)
-    throw wrongUse(
+    throw usageError(
       'schedule needs exactly one of: a handler name, --command or --file. Example: carillon schedule email.send --after 10m',
     )
   if (file !== undefined) return scheduleFile(context, file)
   const waitMaxMs = waitMaxOf(flags)
-  const task = await taskOf(context, name)
+  const task = await taskFromFlags(context, name)
   const node = await findNode(context)
   if (!flags.has('--force')) await checkHandlers(context, node, [name ?? 'command'])
-  const [answer] = await scheduleAll(node, [task], true)
-  if (answer === undefined)
+  const [response] = await scheduleAll(node, [task], true)
+  if (response === undefined)
     throw new CliError(
       EXIT.failed,
       'INTERNAL',
       'The node returned no result for the task. Check with `carillon ls` whether it was scheduled.',
     )
-  if ('error' in answer) throw refused(answer.error)
-  tellOtherReading(context, task.cron)
+  if ('error' in response) throw refused(response.error)
+  warnIfQuartzDiffers(context, task.cron)
   if (flags.has('--wait')) {
-    if (!context.json) await tellTask(context, node, answer, task)
-    return waitForEnd(context, node, answer.id, waitMaxMs)
+    if (!context.json) await printScheduledTask(context, node, response, task)
+    return waitForEnd(context, node, response.id, waitMaxMs)
   }
-  await tellTask(context, node, answer, task)
+  await printScheduledTask(context, node, response, task)
   return EXIT.done
 }
 
 /** Warns if Quartz would interpret the weekdays in the cron pattern differently. */
-export function tellOtherReading(context: CommandContext, pattern: string | undefined): void {
-  const ofQuartz = pattern === undefined ? undefined : asQuartzMeansIt(pattern)
+export function warnIfQuartzDiffers(context: CommandContext, pattern: string | undefined): void {
+  const ofQuartz = pattern === undefined ? undefined : quartzInterpretation(pattern)
   if (ofQuartz !== undefined)
     context.warn(
       `carillon: '${pattern}' is read with Sunday as 0 or 7, as in Spring. If the pattern comes from Quartz, where Sunday is 1, use '${ofQuartz}'.`,
     )
 }
 
-async function tellTask(
+async function printScheduledTask(
   context: CommandContext,
   node: RemoteNode,
-  answer: ScheduledBody,
+  response: ScheduledBody,
   { at, first }: FlagTask,
 ): Promise<void> {
-  if (context.json) return context.data(answer)
-  const task = await node.task(answer.id)
+  if (context.json) return context.printJson(response)
+  const task = await node.task(response.id)
   const next = task?.nextAt ?? null
   const { now, zone } = context
   // Print a due time in the past, so that the user notices a mistyped date.
-  const isPast = answer.status !== 'exists' && typeof at === 'number' && at < now - PAST_MS
+  const isPast = response.status !== 'exists' && typeof at === 'number' && at < now - PAST_TOLERANCE_MS
   const [what, instant] = isPast ? ['due', at] : ['next', next]
-  const awaited = task ? awaitedOf(task.schedule) : undefined
+  const awaited = task ? dependencyIdsOf(task.schedule) : undefined
   const when =
     instant === null
       ? awaited === undefined
         ? ''
         : `, to run ${whenText(awaited)}`
       : `, ${what} ${instantText(instant, now, zone)}`
-  const copies = answer.copies > 1 ? `, stored on ${answer.copies} nodes` : ''
-  const same = answer.ended === true ? 'already finished, not restarted:' : 'already exists, unchanged:'
-  const did = { created: 'scheduled', replaced: 'replaced', exists: same }[answer.status]
-  const isBegun = first !== undefined && answer.status === 'created' && (task?.occurrences ?? 1) > 0
-  await context.say(`${did} ${answer.id}${isBegun ? ', first run now' : ''}${when}${copies}`)
-  if (answer.ended === true && task === null && hasEnd(context.flags))
-    context.warn(`carillon: Task ${answer.id} will not run, because its schedule ends in the past.`)
+  const copies = response.copies > 1 ? `, stored on ${response.copies} nodes` : ''
+  const same = response.ended === true ? 'already finished, not restarted:' : 'already exists, unchanged:'
+  const did = { created: 'scheduled', replaced: 'replaced', exists: same }[response.status]
+  const hasStarted = first !== undefined && response.status === 'created' && (task?.occurrences ?? 1) > 0
+  await context.print(`${did} ${response.id}${hasStarted ? ', first run now' : ''}${when}${copies}`)
+  if (response.ended === true && task === null && hasEnd(context.flags))
+    context.warn(`carillon: Task ${response.id} will not run, because its schedule ends in the past.`)
   const { tz = 'UTC', except, only } = (task?.schedule ?? {}) as Partial<RecurringSchedule>
   const hasCalendars = (except ?? only) !== undefined
   if (
     hasCalendars &&
     first !== undefined &&
-    answer.status === 'created' &&
-    !isBegun &&
+    response.status === 'created' &&
+    !hasStarted &&
     (next ?? 0) > context.now
   )
-    await context.say(
-      `The task will not run immediately, because its calendars exclude the current time. To run it anyway, use \`carillon trigger ${answer.id}\`.`,
+    await context.print(
+      `The task will not run immediately, because its calendars exclude the current time. To run it anyway, use \`carillon trigger ${response.id}\`.`,
     )
   if (hasCalendars && !context.flags.has('--tz') && tz === 'UTC' && zone !== 'UTC')
-    await context.say(
+    await context.print(
       context.paint(
         'dim',
         "Calendars without a time zone use the task's zone, which is UTC. Use --tz to change it.",
@@ -125,10 +125,12 @@ async function tellTask(
   for (const id of awaited ?? [])
     if ((await node.task(id)) === null)
       context.warn(
-        `carillon: The dependency '${id}' does not exist yet. Task ${answer.id} will wait until a task with that ID completes.`,
+        `carillon: The dependency '${id}' does not exist yet. Task ${response.id} will wait until a task with that ID completes.`,
       )
   if (usesLocalZone(context.flags) && !context.flags.has('--tz'))
-    await context.say(context.paint('dim', `Times without an offset use this machine's time zone, ${zone}.`))
+    await context.print(
+      context.paint('dim', `Times without an offset use this machine's time zone, ${zone}.`),
+    )
 }
 
 /** Returns true if the schedule is bounded by `--end` or by its RRULE, and not by `--max`. */
@@ -143,28 +145,30 @@ type FlagTask = Partial<TaskOptions>
  * Builds the task from the flags. Most flags map directly to an option (specs/tasks.ts), and this function converts the
  * rest.
  */
-async function taskOf(context: CommandContext, name: string | undefined): Promise<FlagTask> {
+async function taskFromFlags(context: CommandContext, name: string | undefined): Promise<FlagTask> {
   const { flags, now, zone } = context
   const payload = await payloadOf(context)
   if (flags.has('--command') && payload !== undefined)
-    throw wrongUse("--command cannot be combined with a payload, because the command is the task's payload.")
+    throw usageError(
+      "--command cannot be combined with a payload, because the command is the task's payload.",
+    )
   const tz = flags.text('--tz') ?? (usesLocalZone(flags) ? zone : undefined)
   const instant = (flag: Flag): number | undefined =>
     flags.read(flag, text => {
       // Pass numeric timestamps through. The node checks whether the number is valid as an interval's anchor.
       if (/^\d{9,}$/.test(text)) return Number(text)
       const since = flag === '--end' ? instant('--start') : undefined
-      const read = flag === '--end' ? lastInstantOf : instantOf
+      const read = flag === '--end' ? parseEndTimeArg : parseTimeArg
       return read(text, flag, { now, zone: tz ?? zone, side: 'future', since })
     })
   const after = flags.text('--after') ?? ''
   if (/^[a-z][\w.:,-]*$/i.test(after) && !/\d/.test(after))
-    throw wrongUse(
+    throw usageError(
       `--after is '${after}'. Expected a duration like 10m. To run after other tasks, use --when ${after}.`,
     )
   const options = flags.options<FlagTask>(instant)
-  const every = flags.read('--every', (text, flag) => durationOf(text, flag, parseInterval))
-  return given({
+  const every = flags.read('--every', (text, flag) => parseDurationArg(text, flag, parseInterval))
+  return omitUndefined({
     name,
     payload,
     ...options,
@@ -181,7 +185,7 @@ function whenOf(flags: Flags): TaskOptions['when'] {
   if (given === undefined) return undefined
   const time = given.find(text => /\*|^@|^\d\d?:\d\d|^\d{4}-\d\d-\d\d/.test(text))
   if (time !== undefined)
-    throw wrongUse(
+    throw usageError(
       `--when is '${time}'. Expected task IDs. To run at a given time, use ${/[*@]/.test(time) ? '--cron' : '--at'}.`,
     )
   return { all: given }
@@ -189,26 +193,28 @@ function whenOf(flags: Flags): TaskOptions['when'] {
 
 function jitterOf(text: string, flag: string): TaskOptions['jitter'] {
   if (text === 'auto') return text
-  if (!/\d/.test(text)) throw wrongUse(`${flag} is '${text}'. Expected auto or a duration like 10m.`)
-  return durationOf(text, flag)
+  if (!/\d/.test(text)) throw usageError(`${flag} is '${text}'. Expected auto or a duration like 10m.`)
+  return parseDurationArg(text, flag)
 }
 
 async function payloadOf(context: CommandContext): Promise<unknown> {
   const { flags } = context
   const path = flags.text('--payload-file')
   if (path === undefined) return flags.json('--payload')
-  if (flags.has('--payload')) throw wrongUse('--payload cannot be combined with --payload-file.')
+  if (flags.has('--payload')) throw usageError('--payload cannot be combined with --payload-file.')
   const text = await context.read(path, 'the payload file')
   if (text.trim() === '')
-    throw wrongUse(`The payload file ${path} is empty. Put a JSON value in the file, or omit --payload-file.`)
-  return jsonOf(text, path)
+    throw usageError(
+      `The payload file ${path} is empty. Put a JSON value in the file, or omit --payload-file.`,
+    )
+  return parseJsonArg(text, path)
 }
 
 /** Returns true if a time was given without a UTC offset and therefore uses the local time zone. */
 function usesLocalZone(flags: Flags): boolean {
   if (flags.has('--cron')) return false
   if (flags.has('--rrule')) return isLocalRule(flags, flags.text('--rrule'))
-  return (['--at', '--start', '--end', '--anchor'] as const).some(flag => flags.read(flag, isOfZone))
+  return (['--at', '--start', '--end', '--anchor'] as const).some(flag => flags.read(flag, dependsOnZone))
 }
 
 /**
@@ -216,17 +222,17 @@ function usesLocalZone(flags: Flags): boolean {
  * time zone.
  */
 export function isLocalRule(flags: Flags, rule: string | undefined): boolean {
-  return rule !== undefined && !/DTSTART/i.test(rule) && flags.read('--start', isOfZone) === true
+  return rule !== undefined && !/DTSTART/i.test(rule) && flags.read('--start', dependsOnZone) === true
 }
 
 /** `more` holds the options from the other `--retry-*` flags. */
 function retryOf(flags: Flags, more: RetryOptions | undefined): TaskOptions['retry'] {
   if (flags.text('--retry') === 'off') {
-    if (more !== undefined) throw wrongUse('--retry off cannot be combined with other --retry flags.')
+    if (more !== undefined) throw usageError('--retry off cannot be combined with other --retry flags.')
     return false
   }
   const max = flags.number('--retry', 1, 1000)
-  return more === undefined ? max : given({ ...more, max })
+  return more === undefined ? max : omitUndefined({ ...more, max })
 }
 
 /** Rejects handler names that no process has registered, and warns if the mesh is frozen. */
@@ -259,45 +265,47 @@ async function checkHandlers(
 }
 
 async function scheduleFile(context: CommandContext, path: string): Promise<number> {
-  const allowed = ['--file', '--force', '--anyway', ...NODE.map(longFlag)]
+  const allowed = ['--file', '--force', '--anyway', ...CONNECTION_OPTIONS.map(longFlag)]
   const other = [...context.flags.given.keys()].find(flag => !allowed.includes(flag))
   if (other !== undefined)
-    throw wrongUse(`--file cannot be combined with ${other}. Set task options in the file.`)
-  const { tasks, lines, sizes, calendars } = tasksOf(await context.read(path, 'the task file'), path)
+    throw usageError(`--file cannot be combined with ${other}. Set task options in the file.`)
+  const { tasks, lines, sizes, calendars } = parseTaskFile(await context.read(path, 'the task file'), path)
   const node = await findNode(context)
   if (!context.flags.has('--force'))
     await checkHandlers(
       context,
       node,
-      namesOf(tasks).filter(name => name !== PIECE_NAME),
+      handlerNames(tasks).filter(name => name !== CHUNK_TASK_NAME),
     )
   await requireImportRole(node, tasks)
   if (calendars.length > 0) await addCalendars(context, node, calendars)
   const bar = new ProgressBar(context, 'scheduling', tasks.length)
   const counts = { created: 0, replaced: 0, exists: 0, refused: 0 }
   for (let at = 0, count = 0; at < tasks.length; at += count) {
-    count = chunkOf(sizes, at)
-    const answers = await scheduleAll(node, tasks.slice(at, at + count), true)
-    for (const [i, answer] of answers.entries()) {
-      if ('error' in answer) {
-        if (++counts.refused <= REFUSALS_MAX) {
+    count = batchSize(sizes, at)
+    const responses = await scheduleAll(node, tasks.slice(at, at + count), true)
+    for (const [i, response] of responses.entries()) {
+      if ('error' in response) {
+        if (++counts.refused <= REJECTIONS_SHOWN_MAX) {
           bar.end()
           const line = lines[at + i]
           const place = line === undefined || line === at + i + 1 ? '' : ` (line ${line})`
           context.warn(
-            `carillon: Task ${at + i + 1} of ${path}${place} was rejected: ${answer.error.message}`,
+            `carillon: Task ${at + i + 1} of ${path}${place} was rejected: ${response.error.message}`,
           )
         }
-      } else counts[answer.status]++
-      if (context.json) await context.data(answer)
+      } else counts[response.status]++
+      if (context.json) await context.printJson(response)
     }
-    bar.show(at + answers.length)
+    bar.show(at + responses.length)
   }
   bar.end()
   const { created, replaced, exists, refused: no } = counts
-  if (no > REFUSALS_MAX)
-    context.warn(`carillon: ${no - REFUSALS_MAX} more tasks were rejected. Use --json to list them all.`)
-  await context.tell(
+  if (no > REJECTIONS_SHOWN_MAX)
+    context.warn(
+      `carillon: ${no - REJECTIONS_SHOWN_MAX} more tasks were rejected. Use --json to list them all.`,
+    )
+  await context.printUnlessJson(
     `${tasks.length} tasks: ${created} scheduled, ${replaced} replaced, ${exists} unchanged${no === 0 ? '' : `, ${no} rejected`}`,
   )
   return no === 0 ? EXIT.done : EXIT.failed
@@ -309,17 +317,17 @@ export async function addCalendars(
   node: RemoteNode,
   lines: readonly CalendarLine[],
 ): Promise<void> {
-  const known = byName(await node.calendars.list())
+  const known = indexCalendars(await node.calendars.list())
   const textOf = ({ tz, dates, hours }: CalendarOptions): string => JSON.stringify([tz, dates, hours])
   for (const { calendar: name, ...calendar } of lines) {
-    const there = known.get(name)
-    if (there === undefined) {
+    const existing = known.get(name)
+    if (existing === undefined) {
       const { report } = await node.calendars.set(name, calendar)
-      await context.tell(`saved calendar ${name}`)
+      await context.printUnlessJson(`saved calendar ${name}`)
       if (report === undefined) continue
-      for (const line of reportLines(report)) await context.tell(line)
+      for (const line of reportLines(report)) await context.printUnlessJson(line)
       for (const warning of report.warnings) context.warn(`carillon: ${warning}`)
-    } else if (textOf(there) !== textOf(calendar))
+    } else if (textOf(existing) !== textOf(calendar))
       context.warn(
         `carillon: The existing calendar ${name} differs from the one in the file and was not changed. Use \`carillon calendar set\` to replace it.`,
       )
@@ -348,22 +356,22 @@ interface TaskFile {
  * Parses a JSON array of tasks or a sequence of JSON objects. An object may span several lines, as in the output of
  * `jq`.
  */
-export function tasksOf(text: string, path: string): TaskFile {
+export function parseTaskFile(text: string, path: string): TaskFile {
   const isArray = text.trimStart().startsWith('[')
-  const found = isArray ? [] : objectsIn(text)
+  const found = isArray ? [] : splitJsonObjects(text)
   const texts = found.map(({ lines }) => lines.join('\n'))
   const values = isArray
-    ? (jsonOf(text, path) as unknown[])
-    : texts.map((each, i) => jsonOf(each, `${path}:${found[i]?.number}`))
+    ? (parseJsonArg(text, path) as unknown[])
+    : texts.map((each, i) => parseJsonArg(each, `${path}:${found[i]?.number}`))
   if (values.length === 0)
-    throw wrongUse(`${path} contains no tasks. Expected a JSON array of tasks, or one task per line.`)
+    throw usageError(`${path} contains no tasks. Expected a JSON array of tasks, or one task per line.`)
   if (values.length > TASKS_MAX)
-    throw wrongUse(
+    throw usageError(
       `${path} contains ${values.length} tasks, but the maximum is ${TASKS_MAX}. Split the file.`,
     )
   const wrong = values.findIndex(value => typeof value !== 'object' || value === null || Array.isArray(value))
   if (wrong >= 0)
-    throw wrongUse(`Task ${wrong + 1} of ${path} must be a JSON object, like {"name":"email.send"}.`)
+    throw usageError(`Task ${wrong + 1} of ${path} must be a JSON object, like {"name":"email.send"}.`)
   const sizes = isArray
     ? values.map(value => JSON.stringify(value).length)
     : texts.map(({ length }) => length)
@@ -378,11 +386,11 @@ export function tasksOf(text: string, path: string): TaskFile {
 }
 
 /** Returns how many tasks, starting at index `from`, fit within a node's request size limit. */
-function chunkOf(sizes: readonly number[], from: number): number {
+function batchSize(sizes: readonly number[], from: number): number {
   let count = 1
-  for (let size = sizes[from] ?? 0; count < CHUNK && from + count < sizes.length; count++) {
+  for (let size = sizes[from] ?? 0; count < BATCH_TASKS_MAX && from + count < sizes.length; count++) {
     size += sizes[from + count] ?? 0
-    if (size > CHUNK_LENGTH_MAX) break
+    if (size > BATCH_LENGTH_MAX) break
   }
   return count
 }
@@ -391,7 +399,7 @@ function chunkOf(sizes: readonly number[], from: number): number {
  * Splits the text into JSON objects, each with its first line number. A line that starts with whitespace, a quote or a
  * closing bracket continues the previous object.
  */
-function objectsIn(text: string): Array<{ readonly lines: string[]; readonly number: number }> {
+function splitJsonObjects(text: string): Array<{ readonly lines: string[]; readonly number: number }> {
   const found: Array<{ lines: string[]; number: number }> = []
   for (const [i, line] of text.split('\n').entries()) {
     if (line.trim() === '') continue
@@ -402,7 +410,7 @@ function objectsIn(text: string): Array<{ readonly lines: string[]; readonly num
   return found
 }
 
-function namesOf(tasks: readonly object[]): string[] {
+function handlerNames(tasks: readonly object[]): string[] {
   const names = new Set<string>()
   for (const task of tasks) {
     const { name, command } = task as { name?: unknown; command?: unknown }

@@ -4,13 +4,13 @@ import { type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
 import type { LastRun, RunView, TaskView } from '../../model/task/views.ts'
 import { isWhen } from '../../model/task/when.ts'
 import { CliError, EXIT } from '../arguments.ts'
-import { type CommandContext, faultOf } from '../context.ts'
+import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { outcomeText, paintState, printedBy, printedLines, shortJson } from '../progress.ts'
+import { commandOutputLines, errorOutputLines, outcomeText, paintState, shortJson } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
-import { stateOf } from '../states.ts'
+import { displayState } from '../states.ts'
 import { tableLines } from '../table.ts'
-import { instantText, lengthText, relativeText, scheduleText, wallText } from '../texts.ts'
+import { formatDuration, instantText, relativeText, scheduleText, wallText } from '../texts.ts'
 import { failuresText } from './ls.ts'
 import { runText, stepLines } from './steps.ts'
 
@@ -18,41 +18,46 @@ const PRINTED_LINES_MAX = 40
 
 export async function show(context: CommandContext, [given = '']: readonly string[]): Promise<number> {
   const node = await findNode(context)
-  const id = await idOrKey(node, given)
-  const task = await node.task(taskOf(id))
+  const id = await resolveIdOrKey(node, given)
+  const task = await node.task(toTaskId(id))
   const runs = await node.runs(id, { limit: 10 }).catch(error => {
-    if (task === null && faultOf(error).code === 'NOT_FOUND') throw notThere(id)
+    if (task === null && toCliFailure(error).code === 'NOT_FOUND') throw notFoundError(id)
     throw error
   })
   if (context.json) {
-    await context.data({ task, runs })
+    await context.printJson({ task, runs })
     return EXIT.done
   }
-  if (task !== null) for (const line of taskLines(context, task)) await context.say(line)
-  else await context.say(`Task ${printable(taskOf(id))} has finished. Only its run history is retained.`)
+  if (task !== null) for (const line of taskLines(context, task)) await context.print(line)
+  else await context.print(`Task ${printable(toTaskId(id))} has finished. Only its run history is retained.`)
   const shown = new Set(task?.open.map(run => run.id))
   const others = runs.filter(run => !shown.has(run.id))
   if (others.length > 0) {
-    await context.say(`\n${context.paint('bold', 'recent runs')}`)
-    for (const line of runLines(context, others)) await context.say(line)
+    await context.print(`\n${context.paint('bold', 'recent runs')}`)
+    for (const line of runLines(context, others)) await context.print(line)
   }
-  for (const run of withSteps(id, task, runs))
-    for (const line of stepLines(context, run, task)) await context.say(line)
+  for (const run of selectRunsForSteps(id, task, runs))
+    for (const line of stepLines(context, run, task)) await context.print(line)
   const failed = runs.find(run => run.error !== undefined)
   if (failed?.error !== undefined) {
     const { name, message, stack } = failed.error
-    await context.say(`\n${context.paint('bold', 'last error')} (${failed.id})`)
+    await context.print(`\n${context.paint('bold', 'last error')} (${failed.id})`)
     const text = stack?.includes(message) === true ? stack : `${name}: ${message}`
-    for (const line of text.split('\n').slice(0, 12)) await context.say(`  ${printable(line)}`)
-    await sayPrinted(context, context.paint('bold', 'output'), failed.id, printedLines(failed.error))
+    for (const line of text.split('\n').slice(0, 12)) await context.print(`  ${printable(line)}`)
+    await printCommandOutput(
+      context,
+      context.paint('bold', 'output'),
+      failed.id,
+      errorOutputLines(failed.error),
+    )
   }
   const last = runs.find(run => run.result !== undefined || run.error !== undefined)
   if (last !== undefined && last !== failed)
-    await sayPrinted(
+    await printCommandOutput(
       context,
       `${context.paint('bold', 'last output')} (${last.id})`,
       last.id,
-      printedBy(last),
+      commandOutputLines(last),
     )
   return EXIT.done
 }
@@ -60,41 +65,42 @@ export async function show(context: CommandContext, [given = '']: readonly strin
 /** `carillon steps`: lists all steps of a run. `carillon show` lists only the latest ones. */
 export async function steps(context: CommandContext, [given = '']: readonly string[]): Promise<number> {
   const node = await findNode(context)
-  const id = await idOrKey(node, given)
-  const task = await node.task(taskOf(id))
-  const runs = withSteps(id, task, await node.runs(id, { limit: 1 }))
+  const id = await resolveIdOrKey(node, given)
+  const task = await node.task(toTaskId(id))
+  const runs = selectRunsForSteps(id, task, await node.runs(id, { limit: 1 }))
   if (context.json)
-    for (const { id: run, state, held, steps = [] } of runs) await context.data({ run, state, held, steps })
+    for (const { id: run, state, held, steps = [] } of runs)
+      await context.printJson({ run, state, held, steps })
   else {
     const lines = runs.flatMap(run => stepLines(context, run, task, Number.POSITIVE_INFINITY))
     for (const line of lines.length === 0 ? [`${printable(id)} has no steps`] : lines.slice(1))
-      await context.say(line)
+      await context.print(line)
   }
   return EXIT.done
 }
 
-async function sayPrinted(
+async function printCommandOutput(
   context: CommandContext,
   title: string,
   run: string,
   lines: readonly string[],
 ): Promise<void> {
   if (lines.length === 0) return
-  await context.say(`\n${title}`)
+  await context.print(`\n${title}`)
   if (lines.length > PRINTED_LINES_MAX)
-    await context.say(
+    await context.print(
       printable(`  ... (last ${PRINTED_LINES_MAX} lines, see all with: carillon logs ${run})`),
     )
-  for (const line of lines.slice(-PRINTED_LINES_MAX)) await context.say(`  ${printable(line)}`)
+  for (const line of lines.slice(-PRINTED_LINES_MAX)) await context.print(`  ${printable(line)}`)
 }
 
-const STEPPED_MAX = 3
+const RUNS_WITH_STEPS_MAX = 3
 
 /** Selects the runs whose steps are shown: the requested run, or else the unfinished runs, or else the latest run. */
-function withSteps(id: string, task: TaskView | null, runs: readonly RunView[]): readonly RunView[] {
+function selectRunsForSteps(id: string, task: TaskView | null, runs: readonly RunView[]): readonly RunView[] {
   const all = [...(task?.open ?? []), ...runs.filter(run => !task?.open.some(open => open.id === run.id))]
-  if (taskOf(id) !== id) return all.filter(run => run.id === id)
-  return task !== null && task.open.length > 0 ? task.open.slice(0, STEPPED_MAX) : all.slice(0, 1)
+  if (toTaskId(id) !== id) return all.filter(run => run.id === id)
+  return task !== null && task.open.length > 0 ? task.open.slice(0, RUNS_WITH_STEPS_MAX) : all.slice(0, 1)
 }
 
 function taskLines(context: CommandContext, task: TaskView): string[] {
@@ -104,7 +110,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
   const retryText =
     retry.max === 1
       ? 'no retry'
-      : `${retry.max} attempts, ${retry.kind}${retry.kind === 'immediate' ? '' : ` backoff from ${lengthText(retry.baseMs)}, at most ${lengthText(retry.maxDelayMs)}`}`
+      : `${retry.max} attempts, ${retry.kind}${retry.kind === 'immediate' ? '' : ` backoff from ${formatDuration(retry.baseMs)}, at most ${formatDuration(retry.maxDelayMs)}`}`
   const limits =
     schedule.kind === 'at'
       ? ''
@@ -120,7 +126,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
   const rows: (readonly [string, string])[] = [
     ['id', task.id],
     ['handler', task.name],
-    ['state', paintState(context, stateOf(task))],
+    ['state', paintState(context, displayState(task))],
     task.waitsFor === undefined
       ? ['next', instantText(task.nextAt, now, zone)]
       : ['waits for', task.waitsFor.join(', ')],
@@ -138,15 +144,15 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
     ['guarantee', `${policy.guarantee}, precision ${policy.precision}, priority ${policy.priority}`],
     ['tenant', printable(task.tenant ?? '')],
     ['retry', retryText],
-    ['timeout', policy.timeoutMs === 0 ? 'none' : lengthText(policy.timeoutMs)],
+    ['timeout', policy.timeoutMs === 0 ? 'none' : formatDuration(policy.timeoutMs)],
     [
       'misfire',
-      `${misfire.kind}${misfire.kind === 'all' ? ` (at most ${misfire.max})` : ''}, when more than ${lengthText(misfire.afterMs)} late`,
+      `${misfire.kind}${misfire.kind === 'all' ? ` (at most ${misfire.max})` : ''}, when more than ${formatDuration(misfire.afterMs)} late`,
     ],
     ['overlap', schedule.kind === 'at' ? '' : policy.overlap],
     ['tags', policy.tags.map(printable).join(', ')],
     ['payload', task.payload === undefined ? '' : shortJson(task.payload, 2000)],
-    ['source', madeBy(task)],
+    ['source', originText(task)],
     ['created', `${relativeText(task.createdAt, now)} (${wallText(task.createdAt, zone)})`],
   ]
   const lines = rows
@@ -159,7 +165,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
 /**
  * Describes where a recurring task was defined, because application code or a crontab will overwrite manual changes.
  */
-function madeBy({ schedule, origin, policy }: TaskView): string {
+function originText({ schedule, origin, policy }: TaskView): string {
   if (schedule.kind === 'at') return ''
   if (origin === 'cli') return 'CLI (carillon schedule)'
   if (origin === 'http') return 'HTTP API'
@@ -176,9 +182,9 @@ export async function runs(context: CommandContext, [id = '']: readonly string[]
   const limit = context.flags.number('--limit', 1, 1000) ?? 100
   const node = await findNode(context)
   const list = await node.runs(id, { limit })
-  if (context.json) await context.data(list)
-  else if (list.length === 0) await context.say(`${printable(id)} has no runs yet.`)
-  else for (const line of runLines(context, list)) await context.say(line)
+  if (context.json) await context.printJson(list)
+  else if (list.length === 0) await context.print(`${printable(id)} has no runs yet.`)
+  else for (const line of runLines(context, list)) await context.print(line)
   return EXIT.done
 }
 
@@ -199,8 +205,8 @@ export function runLines(context: CommandContext, list: readonly RunView[]): str
     `${wallText(run.scheduledAt, zone)}${run.manual ? ' manual' : run.backfillOf === undefined ? '' : ' backfilled'}`,
     run.startedAt === null || run.attempt > 1 || run.backfillOf !== undefined
       ? ''
-      : lengthText(Math.max(0, run.startedAt - run.scheduledAt)),
-    run.startedAt === null || run.endedAt === null ? '' : lengthText(run.endedAt - run.startedAt),
+      : formatDuration(Math.max(0, run.startedAt - run.scheduledAt)),
+    run.startedAt === null || run.endedAt === null ? '' : formatDuration(run.endedAt - run.startedAt),
     String(run.attempt),
     run.retryAt === null
       ? runText(context, run)
@@ -212,26 +218,26 @@ export function runLines(context: CommandContext, list: readonly RunView[]): str
 }
 
 /** The task id of a run id; a task id is returned unchanged. */
-export function taskOf(id: string): string {
+export function toTaskId(id: string): string {
   return id.replace(/(?:~\d+)?@\d+$/, '')
 }
 
 /** Resolves an argument that is either an ID or a task's `key` to an ID. */
-export async function idOrKey(
+export async function resolveIdOrKey(
   node: Pick<RemoteNode, 'task' | 'tasks' | 'runs'>,
   text: string,
 ): Promise<string> {
-  if (taskOf(text) !== text || (await node.task(text)) !== null) return text
+  if (toTaskId(text) !== text || (await node.task(text)) !== null) return text
   for await (const { id } of node.tasks({ key: text })) return id
   for await (const { task } of node.runs({ key: text, limit: 1 })) return task
   return text
 }
 
-function notThere(id: string): CliError {
+function notFoundError(id: string): CliError {
   return new CliError(
     EXIT.failed,
     'NOT_FOUND',
-    `No ${taskOf(id) === id ? 'task' : 'run'} '${id}' was found. The ID is wrong, or its history has expired. List tasks with \`carillon ls\`.`,
+    `No ${toTaskId(id) === id ? 'task' : 'run'} '${id}' was found. The ID is wrong, or its history has expired. List tasks with \`carillon ls\`.`,
   )
 }
 
@@ -239,6 +245,6 @@ function notThere(id: string): CliError {
  * Returns a function that gives a node's display name. It falls back to node IDs if the ring is unavailable, as on a
  * standalone node.
  */
-export async function namesOf(node: RemoteNode): Promise<NodeNamer> {
+export async function fetchNodeNamer(node: RemoteNode): Promise<NodeNamer> {
   return nodeNamer((await node.ring().catch(() => undefined))?.nodes)
 }

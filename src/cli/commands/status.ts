@@ -4,13 +4,13 @@ import { nodeText, printable } from '../../lib/text.ts'
 import { frozenText, nodesText } from '../../model/task/freeze.ts'
 import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
-import { lackText } from '../../model/task/lost-changes.ts'
+import { dataLossText } from '../../model/task/lost-changes.ts'
 import type { LimitView, MeshView } from '../../model/task/views.ts'
-import { CLOCKS_APART_MS } from '../../ports/clock.ts'
-import { counted, EXIT } from '../arguments.ts'
+import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
+import { EXIT, pluralize } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { bytesText, lengthText, timeText, wallText } from '../texts.ts'
+import { bytesText, formatDuration, timeText, wallText } from '../texts.ts'
 
 function limitText({ name, per, concurrency, rate, waitingMax, running, waiting }: LimitView): string {
   const bounds = [
@@ -28,14 +28,14 @@ export async function status(context: CommandContext): Promise<number> {
   const node = await findNode(context)
   const view = await node.status()
   if (context.json) {
-    await context.data(view)
+    await context.printJson(view)
     return EXIT.done
   }
   const { tasks, runs, counters, latenessMs } = view
   const rows: StatusRow[] = [
     [
       'node',
-      `up for ${lengthText(view.now - view.startedAt)}, since ${wallText(view.startedAt, context.zone)}`,
+      `up for ${formatDuration(view.now - view.startedAt)}, since ${wallText(view.startedAt, context.zone)}`,
     ],
     [
       'storage',
@@ -51,7 +51,7 @@ export async function status(context: CommandContext): Promise<number> {
     ],
     [
       'start delay',
-      `p50 ${lengthText(latenessMs.p50)}, p99 ${lengthText(latenessMs.p99)}, max ${lengthText(latenessMs.max)}`,
+      `p50 ${formatDuration(latenessMs.p50)}, p99 ${formatDuration(latenessMs.p99)}, max ${formatDuration(latenessMs.max)}`,
     ],
     ['handlers', view.handlers.length === 0 ? 'none' : view.handlers.map(printable).join(', ')],
     ...(view.limits ?? []).map((limit, i): StatusRow => [i === 0 ? 'limits' : '', limitText(limit)]),
@@ -60,33 +60,33 @@ export async function status(context: CommandContext): Promise<number> {
   const clock = (at: number): string => timeText(at, view.now, context.zone)
   if (view.freeze !== undefined) {
     const { except } = view.freeze
-    await context.say(
+    await context.print(
       context.paint('yellow', `${printable(frozenText(view.freeze, clock))}: no new runs will start`),
     )
-    await context.say(context.aimed('  -> To end the freeze now, run `carillon thaw`.'))
-    if (except !== undefined) await context.say(context.paint('red', `not frozen: ${nodesText(except)}`))
+    await context.print(context.withConnectionFlags('  -> To end the freeze now, run `carillon thaw`.'))
+    if (except !== undefined) await context.print(context.paint('red', `not frozen: ${nodesText(except)}`))
   }
   for (const each of view.hanging ?? []) {
     const text = `${hangingTitle(each, view.now, clock)}; ${hangingReason(each, view.now, clock)}`
-    await context.say(context.paint('red', printable(text)))
-    await context.say(`  -> ${printable(hangingAdvice(each))}`)
+    await context.print(context.paint('red', printable(text)))
+    await context.print(`  -> ${printable(hangingAdvice(each))}`)
   }
   for (const each of view.held ?? []) {
-    await context.say(context.paint('red', printable(heldTitle(each))))
-    await context.say(`  -> ${printable(heldAdvice(each.run))}`)
+    await context.print(context.paint('red', printable(heldTitle(each))))
+    await context.print(`  -> ${printable(heldAdvice(each.run))}`)
   }
-  for (const [title, text] of rows) await context.say(`${context.paint('dim', title.padEnd(12))} ${text}`)
+  for (const [title, text] of rows) await context.print(`${context.paint('dim', title.padEnd(12))} ${text}`)
   if (!view.takesWork)
-    await context.say(
+    await context.print(
       context.paint(
         'red',
         `The node is not accepting new tasks: ${printable(view.refusal ?? 'storage is full')}`,
       ),
     )
-  if (view.lack !== undefined) await context.say(context.paint('yellow', lackText(view.lack)))
-  if (view.mesh !== null) await sayMeshTroubles(context, view.mesh)
+  if (view.lack !== undefined) await context.print(context.paint('yellow', dataLossText(view.lack)))
+  if (view.mesh !== null) await printMeshProblems(context, view.mesh)
   for (const { name, waiting } of view.withoutWorker)
-    await context.say(
+    await context.print(
       context.paint('yellow', `No worker has the handler '${printable(name)}': ${waiting} waiting`),
     )
   return EXIT.done
@@ -97,7 +97,7 @@ type StatusRow = readonly [title: string, text: string]
 /**
  * A two-member mesh acknowledges writes with one replica, so that the failure of one member does not block the other.
  */
-const PAIR = 2
+const TWO_MEMBERS = 2
 
 function meshRows(mesh: MeshView): StatusRow[] {
   const { stores, ranges, quorum, view, draining } = mesh
@@ -118,60 +118,60 @@ function meshRows(mesh: MeshView): StatusRow[] {
       `owns ${owned} of ${of}${unsure === 0 ? '' : ` (${unsure} unconfirmed)`}, stores replicas of ${kept}`,
     ],
     ['replicas', `${short}, ${copying} syncing on this node`],
-    ['clocks', clocks(mesh)],
+    ['clocks', clockSkewText(mesh)],
     [
       'writes',
       mesh.isKeptOnce === true
         ? 'acknowledged once stored in the database'
-        : stores.length === PAIR
+        : stores.length === TWO_MEMBERS
           ? 'acknowledged once stored on 1 replica'
-          : `acknowledged once stored on ${counted(quorum, 'replica')}`,
+          : `acknowledged once stored on ${pluralize(quorum, 'replica')}`,
     ],
     ...(draining === null ? [] : [['leaving', `step: ${draining.step}`] as const]),
   ]
 }
 
-function clocks({ stores }: MeshView): string {
+function clockSkewText({ stores }: MeshView): string {
   const known = stores.flatMap(({ state, skewMs }) => (state === 'live' && skewMs !== null ? [skewMs] : []))
   const apart = Math.max(0, ...known) - Math.min(0, ...known)
-  return known.length < PAIR ? 'not compared yet' : `skew of at most ${lengthText(apart)}`
+  return known.length < TWO_MEMBERS ? 'not compared yet' : `skew of at most ${formatDuration(apart)}`
 }
 
-async function sayMeshTroubles(context: CommandContext, mesh: MeshView): Promise<void> {
+async function printMeshProblems(context: CommandContext, mesh: MeshView): Promise<void> {
   const { stores, ranges, quorum, refusals } = mesh
-  const say = (style: 'red' | 'yellow', text: string): Promise<void> =>
-    context.say(context.paint(style, text))
+  const printStyled = (style: 'red' | 'yellow', text: string): Promise<void> =>
+    context.print(context.paint(style, text))
   if (mesh.ready === false)
-    await say('red', `This node is not ready to accept tasks: ${printable(mesh.missing ?? '')}`)
+    await printStyled('red', `This node is not ready to accept tasks: ${printable(mesh.missing ?? '')}`)
   if (quorum !== null && ranges.belowQuorum > 0)
-    await say(
+    await printStyled(
       'red',
       `${ranges.belowQuorum} hash ranges cannot accept writes, because too few of their replicas are reachable.`,
     )
-  if (quorum !== null && stores.length === PAIR && mesh.isKeptOnce !== true)
-    await say(
+  if (quorum !== null && stores.length === TWO_MEMBERS && mesh.isKeptOnce !== true)
+    await printStyled(
       'yellow',
       'The mesh has only two members. While one is down, new writes have a single replica and can be lost. Add a third node.',
     )
   for (const { node, name, skewMs } of stores) {
-    if (skewMs === null || Math.abs(skewMs) < CLOCKS_APART_MS) continue
-    const how = `${lengthText(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'}`
-    await say(
+    if (skewMs === null || Math.abs(skewMs) < CLOCK_SKEW_TOLERANCE_MS) continue
+    const how = `${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'}`
+    await printStyled(
       'yellow',
       `The clock of node ${nodeText({ node, name })} is ${how} this node's clock. Each node starts tasks by its own clock, so synchronize them with NTP.`,
     )
   }
   for (const { node, name, told } of stores)
     if (told?.isStandIn === true)
-      await say(
+      await printStyled(
         'yellow',
         `The process of node ${nodeText({ node, name })} has stopped. Another node handles its tasks until a replacement starts.`,
       )
   const gone = stores.filter(({ state }) => state === 'gone')
   for (const { store, node, name } of gone)
-    await say(
+    await printStyled(
       'yellow',
       `Member ${store.slice(0, 8)} (node ${nodeText({ node, name })}) is down. If it will not return, run: carillon forget ${store.slice(0, 8)}`,
     )
-  for (const { code, line } of refusals) await say('yellow', `${code}: ${printable(line)}`)
+  for (const { code, line } of refusals) await printStyled('yellow', `${code}: ${printable(line)}`)
 }

@@ -6,11 +6,11 @@
 import { printable } from '../../lib/text.ts'
 import { heldAdvice } from '../../model/task/held.ts'
 import type { RunView, StepView, TaskView } from '../../model/task/views.ts'
-import { counted } from '../arguments.ts'
-import { type CommandContext, shellWord } from '../context.ts'
+import { pluralize } from '../arguments.ts'
+import { type CommandContext, shellQuote } from '../context.ts'
 import { outcomeText, paintState, shortJson } from '../progress.ts'
 import { tableLines } from '../table.ts'
-import { instantText, lengthText, wallText } from '../texts.ts'
+import { formatDuration, instantText, wallText } from '../texts.ts'
 
 const SHOWN_MAX = 30
 const RESULT_LENGTH_MAX = 200
@@ -25,12 +25,12 @@ function waitText(context: CommandContext, run: RunView): string {
   if (run.state !== 'waiting') return ''
   if (run.held !== undefined) return `blocked by a replay mismatch ${run.held.text}`
   if (run.startedAt === null) return 'has received messages and will start at its scheduled time'
-  return waitsOf(run)
-    .map(step => oneWait(context, step))
+  return waitingSteps(run)
+    .map(step => stepWaitText(context, step))
     .join('; ')
 }
 
-function oneWait({ now, zone }: CommandContext, step: StepView): string {
+function stepWaitText({ now, zone }: CommandContext, step: StepView): string {
   const until = step.until ?? null
   if (step.kind === 'sleep') return `sleeping, resumes ${instantText(until, now, zone)}`
   if (step.kind === 'all') return `waiting for ${tasksText(step)}`
@@ -46,7 +46,7 @@ export function nextWait({
   const run = open.find(isWaiting)
   if (run === undefined) return undefined
   if (run.held !== undefined) return { text: 'replay mismatch' }
-  const step = waitsOf(run).find(({ kind }) => kind === 'wait' || kind === 'all')
+  const step = waitingSteps(run).find(({ kind }) => kind === 'wait' || kind === 'all')
   if (step !== undefined)
     return { text: step.kind === 'wait' ? `message ${messageOf(step)}` : tasksText(step) }
   return typeof run.wakeAt === 'number' ? { at: run.wakeAt } : undefined
@@ -57,13 +57,13 @@ export function stepLines(
   context: CommandContext,
   run: RunView,
   task: TaskView | null,
-  most = SHOWN_MAX,
+  maxSteps = SHOWN_MAX,
 ): string[] {
   const { steps = [] } = run
   if (steps.length === 0 && run.held === undefined) return []
   const { zone, paint } = { zone: context.zone, paint: context.paint.bind(context) }
-  const shown = steps.slice(-most)
-  const rows = shown.map(step => [nameOf(step), stateOf(step), whenText(context, step), detailOf(step)])
+  const shown = steps.slice(-maxSteps)
+  const rows = shown.map(step => [stepLabel(step), stateOf(step), whenText(context, step), detailOf(step)])
   const columns = [
     { title: 'STEP', yields: 1, least: 12 },
     { title: 'STATE', least: 9 },
@@ -77,14 +77,14 @@ export function stepLines(
   return [
     '',
     `${paint('bold', 'steps')} (${run.id}${run.startedAt === null ? '' : `, since ${wallText(run.startedAt, zone)}`})`,
-    ...(left > 0 ? [`... ${counted(left, 'earlier step')} (list all with \`carillon steps\`)`] : []),
+    ...(left > 0 ? [`... ${pluralize(left, 'earlier step')} (list all with \`carillon steps\`)`] : []),
     ...lines,
-    ...goOnLines(context, run, task),
+    ...resumeHintLines(context, run, task),
   ]
 }
 
 /** Lists the commands and events that would resume the run. */
-function goOnLines(context: CommandContext, run: RunView, task: TaskView | null): string[] {
+function resumeHintLines(context: CommandContext, run: RunView, task: TaskView | null): string[] {
   const title = (text: string): string => context.paint('bold', text)
   if (run.state === 'failed') return ['', `${title('to continue')}: carillon retry ${run.id}`]
   if (run.held !== undefined)
@@ -96,28 +96,29 @@ function goOnLines(context: CommandContext, run: RunView, task: TaskView | null)
   const lines: string[] = []
   if (task?.state === 'paused')
     lines.push(`carillon resume ${task.id}   (the task is paused and cannot continue until it is resumed)`)
-  for (const step of waitsOf(run)) {
+  for (const step of waitingSteps(run)) {
     if (step.kind === 'wait')
       lines.push(
-        `carillon send ${task?.open.length === 1 ? run.task : run.id} ${shellWord(messageOf(step))} VALUE   (VALUE is the JSON value that the handler expects)`,
+        `carillon send ${task?.open.length === 1 ? run.task : run.id} ${shellQuote(messageOf(step))} VALUE   (VALUE is the JSON value that the handler expects)`,
       )
     else if (step.kind === 'all')
       for (const id of step.tasks?.open ?? [])
         lines.push(`carillon show ${id}   (the run is waiting for this child task)`)
   }
   const at = run.wakeAt ?? null
-  if (at !== null) lines.push(`automatically ${instantText(at, context.now, context.zone)}${endOf(run, at)}`)
+  if (at !== null)
+    lines.push(`automatically ${instantText(at, context.now, context.zone)}${timeoutText(run, at)}`)
   return ['', title('to continue'), ...lines.map(line => `  ${printable(line)}`)]
 }
 
 /** Describes the timeout, if any, that wakes the run at time `at`. */
-function endOf(run: RunView, at: number): string {
-  const next = waitsOf(run).find(({ until }) => until === at)
+function timeoutText(run: RunView, at: number): string {
+  const next = waitingSteps(run).find(({ until }) => until === at)
   if (next === undefined) return ', when the task times out'
   return next.kind === 'wait' ? `, with the error TIMEOUT for ${messageOf(next)}` : ''
 }
 
-function waitsOf({ steps = [] }: RunView): readonly StepView[] {
+function waitingSteps({ steps = [] }: RunView): readonly StepView[] {
   return steps.filter(({ state }) => state === 'waiting')
 }
 
@@ -127,7 +128,7 @@ function waitsOf({ steps = [] }: RunView): readonly StepView[] {
  */
 export function awaitedMessages(run: RunView): readonly string[] {
   if (!isWaiting(run)) return []
-  return waitsOf(run)
+  return waitingSteps(run)
     .filter(({ kind }) => kind === 'wait')
     .map(messageOf)
 }
@@ -140,7 +141,7 @@ function messageOf({ name }: StepView): string {
 function tasksText({ tasks }: StepView): string {
   if (tasks === undefined) return 'tasks'
   const { count, ended, failed } = tasks
-  return `${count - ended} of ${counted(count, 'task')}${failed === 0 ? '' : `, ${failed} failed`}`
+  return `${count - ended} of ${pluralize(count, 'task')}${failed === 0 ? '' : `, ${failed} failed`}`
 }
 
 const KINDS: Readonly<Record<StepView['kind'], string>> = {
@@ -151,7 +152,7 @@ const KINDS: Readonly<Record<StepView['kind'], string>> = {
   undo: 'undo ',
 }
 
-export function nameOf({ kind, name }: Pick<StepView, 'kind' | 'name'>): string {
+export function stepLabel({ kind, name }: Pick<StepView, 'kind' | 'name'>): string {
   return kind === 'all' ? name.replace('all', 'tasks') : `${KINDS[kind]}${name}`
 }
 
@@ -163,7 +164,7 @@ function stateOf({ state, kind, unasked }: StepView): string {
 
 function whenText({ now, zone }: CommandContext, { endedAt, until = null, ms }: StepView): string {
   if (endedAt !== null)
-    return `${wallText(endedAt, zone)}${ms === undefined ? '' : `, took ${lengthText(ms)}`}`
+    return `${wallText(endedAt, zone)}${ms === undefined ? '' : `, took ${formatDuration(ms)}`}`
   return until === null
     ? ''
     : `until ${wallText(until, zone)} (${instantText(until, now, zone).replace(/ \(.*/, '')})`

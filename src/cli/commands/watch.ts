@@ -6,9 +6,9 @@ import type { EventType, MeshEvent } from '../../model/wire/events.ts'
 import { EXIT } from '../arguments.ts'
 import type { CommandContext, Style } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { instantText, lengthText, wallText } from '../texts.ts'
-import { namesOf } from './show.ts'
-import { nameOf } from './steps.ts'
+import { formatDuration, instantText, wallText } from '../texts.ts'
+import { fetchNodeNamer } from './show.ts'
+import { stepLabel } from './steps.ts'
 
 const TYPE_WIDTH = 'scheduled'.length
 
@@ -22,28 +22,28 @@ export async function watch(context: CommandContext): Promise<number> {
   const node = await findNode(context)
   let nameOf = nodeNamer()
   for await (const event of node.watch(filter)) {
-    if (!context.json && OF_NODES.includes(event.type)) nameOf = await namesOf(node)
-    if (context.json) await context.data(event)
-    else await context.say(lineOf(context, event, nameOf))
+    if (!context.json && NODE_EVENT_TYPES.includes(event.type)) nameOf = await fetchNodeNamer(node)
+    if (context.json) await context.printJson(event)
+    else await context.print(lineOf(context, event, nameOf))
   }
   return EXIT.done
 }
 
-const OF_NODES: readonly EventType[] = ['member', 'clock-jump', 'store-full']
+const NODE_EVENT_TYPES: readonly EventType[] = ['member', 'clock-jump', 'store-full']
 
 function lineOf(context: CommandContext, event: MeshEvent, nameOf: NodeNamer): string {
   const time = context.paint('dim', wallText(event.at, context.zone))
-  const type = context.paint(styleOf(event), wordOf(event).padEnd(TYPE_WIDTH))
+  const type = context.paint(styleOf(event), eventLabel(event).padEnd(TYPE_WIDTH))
   return `${time}  ${type}  ${printable(textOf(event, context, nameOf))}`
 }
 
 /** A finished run is labelled with its final state, and any other event with its type. */
-function wordOf(event: MeshEvent): string {
+function eventLabel(event: MeshEvent): string {
   return event.type === 'run' ? event.state : event.type
 }
 
 function styleOf(event: MeshEvent): Style {
-  switch (wordOf(event)) {
+  switch (eventLabel(event)) {
     case 'completed':
       return 'green'
     case 'failed':
@@ -69,10 +69,10 @@ function textOf(event: MeshEvent, { now, zone }: CommandContext, nameOf: NodeNam
     case 'start':
       return `${event.run} (${event.name})${event.attempt > 1 ? `, attempt ${event.attempt}` : ''}`
     case 'retry':
-      return `${event.run} (${event.name}), next attempt ${instantText(event.nextAt, now, zone)}${whyOf(event)}`
+      return `${event.run} (${event.name}), next attempt ${instantText(event.nextAt, now, zone)}${errorSuffix(event)}`
     case 'run': {
-      const took = event.startedAt === null ? '' : ` in ${lengthText(event.at - event.startedAt)}`
-      return `${event.run} (${event.name})${took}${whyOf(event)}`
+      const took = event.startedAt === null ? '' : ` in ${formatDuration(event.at - event.startedAt)}`
+      return `${event.run} (${event.name})${took}${errorSuffix(event)}`
     }
     case 'step':
       return stepText(event, { now, zone })
@@ -83,7 +83,7 @@ function textOf(event: MeshEvent, { now, zone }: CommandContext, nameOf: NodeNam
     case 'go-on':
       return `${event.run} (${event.name})`
     case 'failing':
-      return `${event.name}: ${event.count === 1 ? 'a run has' : `${event.count} runs have`} failed permanently, most recently ${event.run}${whyOf(event)}`
+      return `${event.name}: ${event.count === 1 ? 'a run has' : `${event.count} runs have`} failed permanently, most recently ${event.run}${errorSuffix(event)}`
     case 'missed':
       return `${event.task} (${event.name}): ${event.count} ${event.count === 1 ? 'occurrence was' : 'occurrences were'} missed${event.why === undefined ? '' : `: ${event.why}`}`
     case 'late-end':
@@ -95,7 +95,7 @@ function textOf(event: MeshEvent, { now, zone }: CommandContext, nameOf: NodeNam
     case 'member':
       return `node ${nameOf(event.member)} is ${event.state}`
     case 'clock-jump':
-      return `the clock of node ${nameOf(event.node)} jumped ${event.byMs < 0 ? 'back' : 'forward'} by ${lengthText(event.byMs)}`
+      return `the clock of node ${nameOf(event.node)} jumped ${event.byMs < 0 ? 'back' : 'forward'} by ${formatDuration(event.byMs)}`
     case 'store-full':
       return `node ${nameOf(event.node)} ${event.full ? 'is out of storage and is not accepting new tasks' : 'is accepting new tasks again'}`
     case 'refused':
@@ -114,11 +114,16 @@ function stepText(
   { step, kind, state, ms, nextAt, ...event }: Extract<MeshEvent, { type: 'step' }>,
   { now, zone }: Pick<CommandContext, 'now' | 'zone'>,
 ): string {
-  const what = `${event.run} (${event.name}): ${nameOf({ kind, name: step })}`
-  if (nextAt !== undefined) return `${what} will be retried ${instantText(nextAt, now, zone)}${whyOf(event)}`
-  return `${what} ${state}${ms === undefined ? '' : ` in ${lengthText(ms)}`}${whyOf(event)}`
+  const what = `${event.run} (${event.name}): ${stepLabel({ kind, name: step })}`
+  if (nextAt !== undefined)
+    return `${what} will be retried ${instantText(nextAt, now, zone)}${errorSuffix(event)}`
+  return `${what} ${state}${ms === undefined ? '' : ` in ${formatDuration(ms)}`}${errorSuffix(event)}`
 }
 
-function whyOf({ error }: { readonly error?: { readonly name: string; readonly message: string } }): string {
+function errorSuffix({
+  error,
+}: {
+  readonly error?: { readonly name: string; readonly message: string }
+}): string {
   return error === undefined ? '' : `: ${error.name}: ${error.message}`
 }

@@ -8,8 +8,8 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import { isCarillonError } from '../../errors.ts'
-import { wrongByte } from '../../lib/text.ts'
-import { withoutEnd, words } from '../../model/task/crontab/lines.ts'
+import { firstInvalidByte } from '../../lib/text.ts'
+import { splitWords, trimTrailingBlanks } from '../../model/task/crontab/lines.ts'
 import type { CrontabEntry } from '../../model/task/crontab/parse.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
@@ -21,14 +21,14 @@ import { DAY_MS, zoneOf } from '../../model/task/schedule/zone.ts'
 import { commandOf } from '../../model/task/task-label.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { isWhen } from '../../model/task/when.ts'
-import { counted } from '../arguments.ts'
-import { bareDefaults, plain } from '../task-plans.ts'
+import { pluralize } from '../arguments.ts'
+import { bareDefaults, jsonRoundTrip } from '../task-plans.ts'
 
 const NAME_LENGTH_MAX = 60
 const HASH_LENGTH = 16
 
 /** A line that becomes a task. */
-interface WantedLine extends LineJob {
+interface TaskEntry extends LineJob {
   readonly line: number
   readonly options: TaskOptions & { readonly id: string; readonly name: 'command' }
   /** The command as written, including trailing whitespace. */
@@ -46,8 +46,8 @@ interface RebootLine {
   readonly payload: object
 }
 
-export interface Wanted {
-  readonly lines: readonly WantedLine[]
+export interface CrontabTasks {
+  readonly lines: readonly TaskEntry[]
   readonly reboots: readonly RebootLine[]
   readonly refused: readonly { readonly line: number; readonly reason: string }[]
 }
@@ -70,19 +70,19 @@ export function importTag(name: string): string {
 }
 
 /** Converts crontab entries to task definitions. If `label` is set, only the machine with that label runs them. */
-export function wantedOf(
+export function tasksFromEntries(
   entries: readonly CrontabEntry[],
   name: string,
   now: number,
   label?: string,
-): Wanted {
-  const lines: WantedLine[] = []
+): CrontabTasks {
+  const lines: TaskEntry[] = []
   const reboots: RebootLine[] = []
   const refused: { line: number; reason: string }[] = []
   const seen = new Map<string, number>()
   for (const entry of entries) {
     const { line, command: written, stdin, env, shell, schedule, user = '' } = entry
-    const command = withoutEnd(written)
+    const command = trimTrailingBlanks(written)
     const kind = schedule.kind === 'reboot' ? 'reboot' : 'crontab'
     const idOf = (account: string, text: string) =>
       `${kind}:${name}:${hashText([account, text, stdin ?? ''].join('\0')).slice(0, HASH_LENGTH)}`
@@ -112,7 +112,7 @@ export function wantedOf(
       const defined = defineTask(options, bareDefaults(now, id))
       const recurring = defined.schedule as Exclude<Schedule, { kind: 'at' }>
       const nextAt = recurrenceOf(recurring, id).next(now) ?? null
-      const { first, rest } = firstWordOf(written)
+      const { first, rest } = splitFirstWord(written)
       const idWithUser = user === '' && rest !== '' ? idOf(first, rest) : undefined
       const job = { id, idWithUser, user, command, stdin: stdin ?? '', schedule: recurring }
       // Send the DST policy explicitly, so that nodes of other versions interpret the schedule the same way.
@@ -128,10 +128,10 @@ export function wantedOf(
 
 export type Verdict = 'added' | 'changed' | 'unchanged'
 
-interface PlannedLine extends WantedLine {
+interface PlannedLine extends TaskEntry {
   readonly verdict: Verdict
   /** The first occurrence that differs, if the line's schedule changed. */
-  readonly moved?: Moved & { readonly before: Schedule }
+  readonly moved?: OccurrenceShift & { readonly before: Schedule }
   /**
    * True if an earlier version ran the command in the node's working directory, and it will now run in cron's
    * environment.
@@ -149,21 +149,21 @@ export interface ImportPlan {
 
 /** `existing` holds the tasks with the import's tag, and `refused` holds the text of each invalid line. */
 export function planImport(
-  wanted: readonly WantedLine[],
+  wanted: readonly TaskEntry[],
   existing: readonly TaskView[],
   now: number,
   refused: readonly string[] = [],
 ): ImportPlan {
-  const tasks = tasksOfLines(wanted, existing)
+  const tasks = matchTasksToLines(wanted, existing)
   const taken = new Set(tasks.flatMap(task => (task === undefined ? [] : [task.id])))
   const lines = wanted.map((line, i) => {
     const task = tasks[i]
-    if (task !== undefined) return compared(withId(line, task.id, now), task, now)
+    if (task !== undefined) return compareWithTask(withId(line, task.id, now), task, now)
     const id = freeId(line.id, taken)
     taken.add(id)
     return { ...withId(line, id, now), verdict: 'added' as const }
   })
-  const left = refused.map(withoutInput)
+  const left = refused.map(stripStdin)
   // If every line is invalid, treat the file as damaged and not as empty.
   const isUnreadable = wanted.length === 0 && refused.length > 0
   const gone: { id: string; command: string }[] = []
@@ -177,7 +177,7 @@ export function planImport(
   return { lines, gone, held }
 }
 
-function withId(line: WantedLine, id: string, now: number): WantedLine {
+function withId(line: TaskEntry, id: string, now: number): TaskEntry {
   if (id === line.id) return line
   const { schedule } = line
   // The jitter offset is derived from the ID, so the next occurrence must be recomputed.
@@ -194,14 +194,14 @@ function freeId(wanted: string, taken: ReadonlySet<string>): string {
   return `${base}-${count}`
 }
 
-function compared(line: WantedLine, task: TaskView, now: number): PlannedLine {
+function compareWithTask(line: TaskEntry, task: TaskView, now: number): PlannedLine {
   if (isWhen(task.schedule)) return { ...line, verdict: 'changed' }
-  const isAlike = isSame(line, task)
-  if (isAlike && isDeepStrictEqual(plain(task.schedule), plain(line.schedule)))
+  const isAlike = hasSameOptions(line, task)
+  if (isAlike && isDeepStrictEqual(jsonRoundTrip(task.schedule), jsonRoundTrip(line.schedule)))
     return { ...line, verdict: 'unchanged' }
-  const moved = movedInstants(task.schedule, line.schedule, line.id, now)
+  const moved = firstShiftedOccurrence(task.schedule, line.schedule, line.id, now)
   // A different DST policy has no effect in a time zone without DST.
-  if (isAlike && moved === undefined && isSameButDst(task.schedule, line.schedule))
+  if (isAlike && moved === undefined && equalsIgnoringDst(task.schedule, line.schedule))
     return { ...line, verdict: 'unchanged' }
   return {
     ...line,
@@ -211,13 +211,13 @@ function compared(line: WantedLine, task: TaskView, now: number): PlannedLine {
   }
 }
 
-function isSameButDst(one: Schedule, other: Schedule): boolean {
-  const bare = (schedule: Schedule) => ({ ...(plain(schedule) as object), dst: undefined })
+function equalsIgnoringDst(one: Schedule, other: Schedule): boolean {
+  const bare = (schedule: Schedule) => ({ ...(jsonRoundTrip(schedule) as object), dst: undefined })
   return isDeepStrictEqual(bare(one), bare(other))
 }
 
 /** Evidence that the file was damaged, for example by a failed deployment. */
-export interface FileDoubt {
+export interface SuspectedDamage {
   readonly why: string
   /** True if the last line is truncated, so that importing it would run a different command. */
   readonly isCut: boolean
@@ -228,11 +228,11 @@ export interface FileDoubt {
  * of its lines are missing or if it ends in the middle of a line. `openLine` is the number of the last line if that
  * line has no newline.
  */
-export function doubtAbout(
-  { lines, reboots, refused, openLine }: Wanted & { readonly openLine: number | undefined },
+export function detectDamage(
+  { lines, reboots, refused, openLine }: CrontabTasks & { readonly openLine: number | undefined },
   existing: readonly TaskView[],
   { gone }: ImportPlan,
-): FileDoubt | undefined {
+): SuspectedDamage | undefined {
   if (gone.length === 0) return undefined
   const commands = gone.map(({ command }) => command)
   const last = [...lines, ...reboots].find(({ line }) => line === openLine)
@@ -245,26 +245,26 @@ export function doubtAbout(
   const left =
     now === 0
       ? 'the file is empty'
-      : `only ${counted(now, 'line')} ${now === 1 ? 'is' : 'are'} left in the file`
-  return { why: `${left}, but an earlier import created ${counted(before, 'task')}`, isCut }
+      : `only ${pluralize(now, 'line')} ${now === 1 ? 'is' : 'are'} left in the file`
+  return { why: `${left}, but an earlier import created ${pluralize(before, 'task')}`, isCut }
 }
 
 /** Strips the command's stdin, which starts at the first `%`. An escaped `\%` is a literal percent sign. */
-function withoutInput(text: string): string {
+function stripStdin(text: string): string {
   const [head = ''] = text.split(/(?<!\\)%/)
   return head.replaceAll('\\%', '%').trimEnd()
 }
 
 function endsWithCommand(given: string, command: string): boolean {
   // If the line is not valid UTF-8, assume one byte per character, as in Latin-1, and mask non-ASCII characters.
-  const isOther = wrongByte(given) !== undefined
-  const plain = (text: string): string => (isOther ? text.replace(/\P{ASCII}/gu, '?') : text)
+  const isInvalidUtf8 = firstInvalidByte(given) !== undefined
+  const plain = (text: string): string => (isInvalidUtf8 ? text.replace(/\P{ASCII}/gu, '?') : text)
   const [text, end] = [plain(given), plain(command.trimEnd())]
   return end !== '' && text.endsWith(end) && /\s/.test(text.charAt(text.length - end.length - 1))
 }
 
 /** Compares the fields that an import sets, except the schedule. All other fields come from the node's profile. */
-function isSame(line: WantedLine, task: TaskView): boolean {
+function hasSameOptions(line: TaskEntry, task: TaskView): boolean {
   const { options } = line
   const policy: Partial<Policy> = {
     overlap: options.overlap ?? DEFAULT_POLICY.overlap,
@@ -274,10 +274,13 @@ function isSame(line: WantedLine, task: TaskView): boolean {
   return (
     task.name === options.name &&
     [line.command, line.written].some(command =>
-      isDeepStrictEqual(plain(task.payload), plain({ ...(options.payload as object), command })),
+      isDeepStrictEqual(
+        jsonRoundTrip(task.payload),
+        jsonRoundTrip({ ...(options.payload as object), command }),
+      ),
     ) &&
     Object.entries(policy).every(([field, value]) =>
-      isDeepStrictEqual(plain(task.policy[field as keyof Policy]), plain(value)),
+      isDeepStrictEqual(jsonRoundTrip(task.policy[field as keyof Policy]), jsonRoundTrip(value)),
     )
   )
 }
@@ -299,7 +302,7 @@ interface LineJob {
 }
 
 /** Returns the matching task, or undefined, for each line. A task matches at most one line. */
-function tasksOfLines(
+function matchTasksToLines(
   lines: readonly LineJob[],
   existing: readonly TaskView[],
 ): readonly (TaskView | undefined)[] {
@@ -368,23 +371,23 @@ function textOfTask({ payload }: TaskView): string {
 }
 
 function textOf(command: string, stdin: string): string {
-  return `${oneBlankEach(command)}\0${oneBlankEach(stdin)}`
+  return `${collapseWhitespace(command)}\0${collapseWhitespace(stdin)}`
 }
 
-function oneBlankEach(text: string): string {
+function collapseWhitespace(text: string): string {
   return text.split(/\s+/).filter(Boolean).join(' ')
 }
 
-function firstWordOf(command: string): { first: string; rest: string } {
-  const { taken, rest } = words(command, 1)
+function splitFirstWord(command: string): { first: string; rest: string } {
+  const { taken, rest } = splitWords(command, 1)
   return { first: taken[0] ?? '', rest }
 }
 
 /** More than a year, so that every DST transition is covered. */
-const LOOKED_AHEAD_MS = 400 * DAY_MS
+const LOOKAHEAD_MS = 400 * DAY_MS
 const STEPS_MAX = 1000
 
-interface Moved {
+interface OccurrenceShift {
   /**
    * The first differing occurrence under the old (`from`) and the new (`to`) schedule. Null if that schedule has ended.
    */
@@ -396,10 +399,15 @@ interface Moved {
  * Finds the first occurrence at which two schedules differ. An import also checks unedited lines, because the machine's
  * time zone or the DST policy may have changed. Returns undefined if the schedules agree for more than a year.
  */
-export function movedInstants(before: Schedule, after: Schedule, id: string, now: number): Moved | undefined {
+export function firstShiftedOccurrence(
+  before: Schedule,
+  after: Schedule,
+  id: string,
+  now: number,
+): OccurrenceShift | undefined {
   if (before.kind === 'at' || after.kind === 'at') return undefined
   const [was, is] = [recurrenceOf(before, id), recurrenceOf(after, id)]
-  const walk = (start: number, end: number): Moved | undefined => {
+  const walk = (start: number, end: number): OccurrenceShift | undefined => {
     for (let at = start, step = 0; step < STEPS_MAX; step++) {
       const [from, to] = [was.next(at), is.next(at)]
       if (Math.min(from ?? end, to ?? end) >= end) return undefined
@@ -410,7 +418,7 @@ export function movedInstants(before: Schedule, after: Schedule, id: string, now
   }
   // Frequent schedules exhaust `STEPS_MAX` early. Beyond that point they can differ only around DST transitions, which
   // are checked below.
-  const moved = walk(now, now + LOOKED_AHEAD_MS)
+  const moved = walk(now, now + LOOKAHEAD_MS)
   if (moved !== undefined) return moved
   const changes = [before, after].flatMap(each => (each.kind === 'cron' ? clockChanges(each.tz, now) : []))
   for (const at of [...new Set(changes)].sort((a, b) => a - b)) {
@@ -423,7 +431,7 @@ export function movedInstants(before: Schedule, after: Schedule, id: string, now
 function clockChanges(tz: string, now: number): number[] {
   const zone = zoneOf(tz)
   const found: number[] = []
-  for (let at = now; at < now + LOOKED_AHEAD_MS; ) {
+  for (let at = now; at < now + LOOKAHEAD_MS; ) {
     const { end, offset, offsetAfter } = zone.segmentAt(at)
     if (offsetAfter !== offset) found.push(end)
     at = end

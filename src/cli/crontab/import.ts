@@ -9,43 +9,43 @@ import type { TaskOptions } from '../../model/task/options/options.ts'
 import type { Schedule } from '../../model/task/schedule/schedule.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { CliError, EXIT } from '../arguments.ts'
-import { type CommandContext, faultOf } from '../context.ts'
+import { type CommandContext, toCliFailure } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { ProgressBar } from '../progress.ts'
-import { type RemoteAnswer, type RemoteNode, scheduleInChunks } from '../remote.ts'
+import { type RemoteNode, type RemoteScheduleResult, scheduleInChunks } from '../remote.ts'
 import { tableLines } from '../table.ts'
 import { instantText, relativeText, wallText } from '../texts.ts'
 import {
-  doubtAbout,
-  type FileDoubt,
+  detectDamage,
   type ImportPlan,
   importTag,
   planImport,
+  type SuspectedDamage,
   type Verdict,
 } from './import-plan.ts'
-import { type CrontabChoices, type ReadCrontab, readCrontab } from './read-crontab.ts'
+import { type CrontabChoices, type LoadedCrontab, readCrontab } from './read-crontab.ts'
 
-const CHUNK = 200
+const BATCH_SIZE = 200
 
 /** The node methods that an import uses. The target is a remote node or the local node of `carillon up`. */
 type ImportTarget = Pick<RemoteNode, 'tasks' | 'scheduleTasks' | 'cancel'>
 
 interface ComparedPlan extends ImportPlan {
   readonly existing: readonly TaskView[]
-  readonly doubt?: FileDoubt
+  readonly doubt?: SuspectedDamage
 }
 
 /** `target` is undefined for a dry run without a node. */
-export async function planFor(
+export async function planCrontabImport(
   target: ImportTarget | undefined,
-  crontab: ReadCrontab,
+  crontab: LoadedCrontab,
   now: number,
 ): Promise<ComparedPlan> {
   const existing: TaskView[] = []
   const tasks = target?.tasks({ tag: importTag(crontab.name) }) ?? []
   for await (const task of tasks) existing.push(task)
   const plan = planImport(crontab.lines, existing, now, crontab.refusedTexts)
-  const doubt = doubtAbout(crontab, existing, plan)
+  const doubt = detectDamage(crontab, existing, plan)
   return { ...plan, existing, ...(doubt === undefined ? {} : { doubt }) }
 }
 
@@ -54,46 +54,46 @@ export function movedLines(plan: ImportPlan): { line: number; reason: string }[]
   return plan.lines.flatMap(({ line, schedule, moved }) => {
     if (moved === undefined) return []
     const { before, from, to } = moved
-    const reason = `now runs at ${placeText(to, schedule)} instead of ${placeText(from, before)}${whyMoved(before, schedule)}.`
+    const reason = `now runs at ${zonedTimeText(to, schedule)} instead of ${zonedTimeText(from, before)}${shiftReason(before, schedule)}.`
     return [{ line, reason }]
   })
 }
 
 /** Returns a warning if an earlier version ran these commands in the node's working directory. */
-export function folderChange(plan: ImportPlan): string | undefined {
+export function workingDirectoryWarning(plan: ImportPlan): string | undefined {
   if (!plan.lines.some(({ isAsCronNow }) => isAsCronNow)) return undefined
   return "Commands now start in HOME with cron's environment variables, instead of in the node's working directory."
 }
 
-function whyMoved(before: Schedule, after: Schedule): string {
+function shiftReason(before: Schedule, after: Schedule): string {
   if (before.kind !== 'cron' || after.kind !== 'cron' || before.pattern !== after.pattern) return ''
   if (before.tz !== after.tz)
     return `, because cron uses the machine's time zone. Pass --tz ${before.tz} to keep the previous time zone`
   return ', because this pattern keeps its regular interval when clocks change for daylight saving time, as in cron'
 }
 
-function placeText(at: number | null, schedule: Schedule): string {
+function zonedTimeText(at: number | null, schedule: Schedule): string {
   if (at === null) return 'no time'
   const zone = schedule.kind === 'cron' ? schedule.tz : 'UTC'
   return `${wallText(at, zone).slice(0, 16)} ${zone}`
 }
 
-interface Imported {
+interface ImportOutcome {
   /** The node's error message for each rejected task, by ID. */
   readonly failed: ReadonlyMap<string, string>
   readonly removed: ReadonlySet<string>
 }
 
-export async function carryOut(
+export async function executeImport(
   target: ImportTarget,
   plan: ImportPlan,
   options: { readonly prune: boolean; readonly onProgress?: (done: number) => void },
-): Promise<Imported> {
+): Promise<ImportOutcome> {
   const failed = new Map<string, string>()
   const removed = new Set<string>()
   const todo = plan.lines.filter(({ verdict }) => verdict !== 'unchanged')
-  for await (const [{ id }, answer] of scheduleInChunks(target, todo, CHUNK, options.onProgress))
-    if ('error' in answer) failed.set(id, answer.error.message)
+  for await (const [{ id }, response] of scheduleInChunks(target, todo, BATCH_SIZE, options.onProgress))
+    if ('error' in response) failed.set(id, response.error.message)
   let done = todo.length
   for (const { id } of options.prune ? plan.gone : []) {
     await target.cancel(id)
@@ -111,9 +111,9 @@ export async function importCrontab(
   const { flags } = context
   const crontab = await readCrontab(context, file, flags.texts<CrontabChoices>('--name', '--tz', '--form'))
   const isDryRun = flags.has('--dry-run')
-  const node = isDryRun ? await nodeIfAny(context, 'the file') : await findNode(context)
+  const node = isDryRun ? await findOptionalNode(context, 'the file') : await findNode(context)
   if (node !== undefined) await checkCommands(context, node, isDryRun)
-  const plan = await planFor(node, crontab, context.now)
+  const plan = await planCrontabImport(node, crontab, context.now)
   const prune = flags.has('--prune')
   // Without --prune, missing lines are harmless. A truncated line is always rejected, because it would run a different
   // command.
@@ -125,13 +125,13 @@ export async function importCrontab(
     )
   const todo = plan.lines.filter(({ verdict }) => verdict !== 'unchanged').length
   const bar = new ProgressBar(context, 'importing', todo + (prune ? plan.gone.length : 0))
-  const done: Imported =
+  const done: ImportOutcome =
     isDryRun || node === undefined
       ? { failed: new Map(), removed: new Set(prune ? plan.gone.map(({ id }) => id) : []) }
-      : await carryOut(node, plan, { prune, onProgress: count => bar.show(count) })
+      : await executeImport(node, plan, { prune, onProgress: count => bar.show(count) })
   bar.end()
   await report(context, crontab, plan, done, { isDryRun, isCompared: node !== undefined })
-  const isIncomplete = done.failed.size > 0 || (flags.has('--strict') && notTaken(crontab).length > 0)
+  const isIncomplete = done.failed.size > 0 || (flags.has('--strict') && skippedLines(crontab).length > 0)
   return isIncomplete ? EXIT.failed : EXIT.done
 }
 
@@ -154,14 +154,17 @@ export async function checkCommands(
  * Finds a node for a dry run. An unreachable node is an error only if a flag names it. `what` names the input in the
  * warning, such as 'the file'.
  */
-export async function nodeIfAny(context: CommandContext, what: string): Promise<RemoteNode | undefined> {
+export async function findOptionalNode(
+  context: CommandContext,
+  what: string,
+): Promise<RemoteNode | undefined> {
   try {
     const node = await findNode(context)
     await node.status()
     return node
   } catch (error) {
     const isNamed = context.flags.has('--url') || context.flags.has('--join')
-    const { code, message } = faultOf(error)
+    const { code, message } = toCliFailure(error)
     if (isNamed || code !== 'UNREACHABLE') throw error
     context.warn(
       `carillon: No node is reachable, so ${what} was not compared with existing tasks. ${message}`,
@@ -171,7 +174,7 @@ export async function nodeIfAny(context: CommandContext, what: string): Promise<
 }
 
 /** Lists the lines that do not become tasks, with the reason for each. */
-function notTaken(crontab: ReadCrontab): { line: number; reason: string }[] {
+function skippedLines(crontab: LoadedCrontab): { line: number; reason: string }[] {
   const reboots = crontab.reboots.map(({ line }) => ({
     line,
     reason: '@reboot lines run when a node starts, so they need `carillon up --crontab`.',
@@ -183,17 +186,17 @@ function notTaken(crontab: ReadCrontab): { line: number; reason: string }[] {
 
 async function report(
   context: CommandContext,
-  crontab: ReadCrontab,
+  crontab: LoadedCrontab,
   plan: ImportPlan,
-  done: Imported,
+  done: ImportOutcome,
   { isDryRun, isCompared }: { readonly isDryRun: boolean; readonly isCompared: boolean },
 ): Promise<void> {
   const { now, zone, width } = context
-  const refused = notTaken(crontab)
+  const refused = skippedLines(crontab)
   const moved = movedLines(plan)
   const gone = plan.gone.map(task => ({ ...task, removed: done.removed.has(task.id) }))
   if (context.json) {
-    await context.data({
+    await context.printJson({
       file: crontab.file,
       name: crontab.name,
       form: crontab.form,
@@ -213,7 +216,7 @@ async function report(
   }
   for (const { line, reason } of refused) context.warn(`${crontab.file}:${line} was not imported: ${reason}`)
   for (const { line, reason } of crontab.warnings) context.warn(`${crontab.file}:${line} ${reason}`)
-  const place = folderChange(plan)
+  const place = workingDirectoryWarning(plan)
   if (place !== undefined) context.warn(`${crontab.file}: ${place}`)
   for (const { line, reason } of moved) context.warn(`${crontab.file}:${line} ${reason}`)
   for (const line of plan.lines) {
@@ -251,12 +254,12 @@ async function report(
       const style = column === 1 ? styles[rows[row]![1] as keyof typeof styles] : undefined
       return style === undefined ? text : context.paint(style, text)
     })
-    for (const line of lines) await context.say(line)
+    for (const line of lines) await context.print(line)
   }
-  await context.say(summary(plan, done, refused.length, isDryRun))
+  await context.print(summary(plan, done, refused.length, isDryRun))
 }
 
-export function summary(plan: ImportPlan, done: Imported, refused: number, isDryRun: boolean): string {
+export function summary(plan: ImportPlan, done: ImportOutcome, refused: number, isDryRun: boolean): string {
   const count = (verdict: Verdict): number =>
     plan.lines.filter(line => line.verdict === verdict && !done.failed.has(line.id)).length
   const kept = plan.gone.length - done.removed.size
@@ -275,13 +278,13 @@ export function summary(plan: ImportPlan, done: Imported, refused: number, isDry
  * Adapts this process's node to `ImportTarget`. Tasks are scheduled individually, because a batch `schedule()` reports
  * only the first rejection.
  */
-export function ownTarget(node: Pick<Node, 'tasks' | 'schedule' | 'cancel'>): ImportTarget {
-  const one = async (task: object): Promise<RemoteAnswer> => {
+export function localImportTarget(node: Pick<Node, 'tasks' | 'schedule' | 'cancel'>): ImportTarget {
+  const one = async (task: object): Promise<RemoteScheduleResult> => {
     try {
       const { id, name, status, copies } = await node.schedule(task as TaskOptions)
       return { id, name, status, copies }
     } catch (error) {
-      const { code, message } = faultOf(error)
+      const { code, message } = toCliFailure(error)
       if (!isCarillonError(error, 'INVALID') && !isCarillonError(error, 'CONFLICT')) throw error
       return { error: { code, message } }
     }

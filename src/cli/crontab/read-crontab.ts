@@ -7,13 +7,13 @@ import { hostname } from 'node:os'
 import { resolve } from 'node:path'
 import { isCarillonError } from '../../errors.ts'
 import { linesOfFile } from '../../lib/text.ts'
-import { linesOf } from '../../model/task/crontab/lines.ts'
+import { splitLines } from '../../model/task/crontab/lines.ts'
 import { CRONTAB_LINES_MAX, type Crontab, parseCrontab } from '../../model/task/crontab/parse.ts'
 import type { CrontabForm } from '../../model/task/crontab/user-column.ts'
-import { CliError, EXIT, wrongUse } from '../arguments.ts'
-import { type CommandContext, faultOf } from '../context.ts'
+import { CliError, EXIT, usageError } from '../arguments.ts'
+import { type CommandContext, toCliFailure } from '../context.ts'
 import type { Flags } from '../flags.ts'
-import { importName, nameOnMachine, type Wanted, wantedOf } from './import-plan.ts'
+import { type CrontabTasks, importName, nameOnMachine, tasksFromEntries } from './import-plan.ts'
 
 /** Thrown if the file is unreadable or is not text. The crontab's existing tasks stay unchanged. */
 export class CrontabDamaged extends CliError {
@@ -23,7 +23,7 @@ export class CrontabDamaged extends CliError {
 }
 
 /** A parsed crontab, with its tasks. */
-export interface ReadCrontab extends Wanted {
+export interface LoadedCrontab extends CrontabTasks {
   readonly file: string
   readonly name: string
   readonly form: CrontabForm
@@ -55,7 +55,7 @@ export function crontabName(
   { name: given = importName(path), machine }: CrontabChoices,
 ): string {
   if (importName(given) !== given)
-    throw wrongUse(`--name is '${given}'. Expected 1 to 60 letters, digits, underscores, dots or hyphens.`)
+    throw usageError(`--name is '${given}'. Expected 1 to 60 letters, digits, underscores, dots or hyphens.`)
   return machine === undefined ? given : nameOnMachine(given, machine)
 }
 
@@ -64,12 +64,12 @@ export async function readCrontab(
   context: CommandContext,
   path: string,
   choices: CrontabChoices = {},
-): Promise<ReadCrontab> {
+): Promise<LoadedCrontab> {
   const { tz, form = 'auto', machine } = choices
   const name = crontabName(path, choices)
   const label = machine === undefined ? undefined : machineLabel(machine)
   const text = await context.read(path, 'the crontab', linesOfFile).catch(error => {
-    throw new CrontabDamaged(faultOf(error).message)
+    throw new CrontabDamaged(toCliFailure(error).message)
   })
   if (text.includes('\0'))
     throw new CrontabDamaged(
@@ -79,9 +79,9 @@ export async function readCrontab(
     form: form === 'auto' ? (formByPath(path) ?? 'auto') : form,
     tz: tz ?? context.zone,
   })
-  const wanted = wantedOf(crontab.entries, name, context.now, label)
+  const wanted = tasksFromEntries(crontab.entries, name, context.now, label)
   const refused = [...crontab.refused, ...wanted.refused].sort((a, b) => a.line - b.line)
-  const texts = linesOf(text, CRONTAB_LINES_MAX)
+  const texts = splitLines(text, CRONTAB_LINES_MAX)
   const refusedTexts = refused.map(({ line }) => texts[line - 1] ?? '')
   return {
     ...wanted,
@@ -93,14 +93,14 @@ export async function readCrontab(
     refused,
     refusedTexts,
     warnings: [
-      ...(tz === undefined ? zoneRemark(context, crontab) : []),
-      ...userRemark(crontab),
+      ...(tz === undefined ? zoneWarnings(context, crontab) : []),
+      ...userWarnings(crontab),
       ...crontab.warnings,
     ],
     commands: [
       ...wanted.lines.flatMap(({ command, written }) => [command, written]),
       ...wanted.reboots.map(({ command }) => command),
-      ...refusedTexts.flatMap(endsOf),
+      ...refusedTexts.flatMap(possibleCommands),
     ],
   }
 }
@@ -109,7 +109,7 @@ function parse(text: string, options: { form: 'auto' | CrontabForm; tz: string }
   try {
     return parseCrontab(text, options)
   } catch (error) {
-    if (isCarillonError(error)) throw wrongUse(error.message)
+    if (isCarillonError(error)) throw usageError(error.message)
     throw error
   }
 }
@@ -132,7 +132,7 @@ function formByPath(path: string): CrontabForm | undefined {
 }
 
 /** If the machine's time zone is unknown, returns a warning for the first cron line that has no CRON_TZ in effect. */
-function zoneRemark({ world }: CommandContext, { entries, variables }: Crontab): Crontab['warnings'] {
+function zoneWarnings({ world }: CommandContext, { entries, variables }: Crontab): Crontab['warnings'] {
   if (world.zoneDoubt === undefined) return []
   const zones = variables.filter(({ name }) => name === 'CRON_TZ')
   const first = entries.find(
@@ -144,7 +144,7 @@ function zoneRemark({ world }: CommandContext, { entries, variables }: Crontab):
   return [{ line: first.line, text: '', reason }]
 }
 
-function userRemark({ entries }: Crontab): Crontab['warnings'] {
+function userWarnings({ entries }: Crontab): Crontab['warnings'] {
   const users = new Set(entries.flatMap(({ user }) => (user === undefined ? [] : [user])))
   const first = entries.find(({ user }) => user !== undefined)
   if (first === undefined) return []
@@ -153,17 +153,17 @@ function userRemark({ entries }: Crontab): Crontab['warnings'] {
 }
 
 /** Covers five schedule fields, a surplus field and a user name before the command. */
-const ENDS_MAX = 8
+const SUFFIXES_MAX = 8
 
 /**
  * Returns the suffixes of a rejected line, one of which is its command. The line's existing task is retained and may
  * become due before tasks are compared with the file, so its command must be allowed. A line that ends with `*` yields
  * nothing, because the allowlist would read it as a wildcard.
  */
-function endsOf(text: string): string[] {
+function possibleCommands(text: string): string[] {
   const [head = ''] = text.split(/(?<!\\)%/)
   const line = head.replaceAll('\\%', '%').trim()
-  const starts = [...line.matchAll(/(?<=\s)\S/g)].slice(0, ENDS_MAX)
+  const starts = [...line.matchAll(/(?<=\s)\S/g)].slice(0, SUFFIXES_MAX)
   return line.endsWith('*') ? [] : starts.map(({ index }) => line.slice(index))
 }
 
@@ -172,18 +172,18 @@ function endsOf(text: string): string[] {
 // machines can have different files with the same name.
 
 /** A longer machine name would not fit in a worker label. */
-const LENGTH_MAX = 40
+const MACHINE_NAME_LENGTH_MAX = 40
 
 /** Returns the machine name for `--crontab-here`, or undefined if the crontabs belong to the whole mesh. */
 export function machineOf(flags: Flags): string | undefined {
   const crontabHere = flags.value('--crontab-here') as true | string | undefined
   if (crontabHere === undefined) return undefined
-  if (!flags.has('--crontab')) throw wrongUse('--crontab-here requires --crontab.')
+  if (!flags.has('--crontab')) throw usageError('--crontab-here requires --crontab.')
   const name = crontabHere === true ? hostname() : crontabHere
-  const machine = name.replace(/[^A-Za-z0-9_.-]+/g, '-').slice(0, LENGTH_MAX)
+  const machine = name.replace(/[^A-Za-z0-9_.-]+/g, '-').slice(0, MACHINE_NAME_LENGTH_MAX)
   if (machine !== '' && (crontabHere === true || machine === name)) return machine
-  throw wrongUse(
-    `--crontab-here is '${name}'. Expected 1 to ${LENGTH_MAX} letters, digits, underscores, dots or hyphens.`,
+  throw usageError(
+    `--crontab-here is '${name}'. Expected 1 to ${MACHINE_NAME_LENGTH_MAX} letters, digits, underscores, dots or hyphens.`,
   )
 }
 

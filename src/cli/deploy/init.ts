@@ -12,13 +12,13 @@ import { tmpdir } from 'node:os'
 import { basename, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { VERSION } from '../../package-version.ts'
-import { CliError, EXIT, wrongUse } from '../arguments.ts'
-import { type CommandContext, shellWord, unreadable } from '../context.ts'
+import { CliError, EXIT, usageError } from '../arguments.ts'
+import { type CommandContext, shellQuote, unreadableFileError } from '../context.ts'
 
-const PACKAGE = fileURLToPath(new URL('../../../', import.meta.url))
+const PACKAGE_ROOT = fileURLToPath(new URL('../../../', import.meta.url))
 const TARBALL = `carillon-${VERSION}.tgz`
 /** npm omits or interprets these dotfiles when packing, so the templates store them without the dot. */
-const DOTTED = ['gitignore', 'dockerignore']
+const DOTFILES = ['gitignore', 'dockerignore']
 
 export async function init(context: CommandContext, [folder = '.']: readonly string[]): Promise<number> {
   const { flags } = context
@@ -27,12 +27,12 @@ export async function init(context: CommandContext, [folder = '.']: readonly str
   // Prepare the tarball first, so that a failure leaves no partial project behind.
   const tarball = await tarballOf(spec)
   await mkdir(join(folder, 'vendor'), { recursive: true }).catch((error: Error) =>
-    Promise.reject(wrongUse(`Cannot write to ${folder}: ${error.message}`)),
+    Promise.reject(usageError(`Cannot write to ${folder}: ${error.message}`)),
   )
   await writeFile(join(folder, 'vendor', tarball?.name ?? '.gitkeep'), tarball?.bytes ?? '')
-  const templates = join(PACKAGE, 'templates')
+  const templates = join(PACKAGE_ROOT, 'templates')
   for (const name of await readdir(join(templates, 'project')))
-    await cp(join(templates, 'project', name), join(folder, DOTTED.includes(name) ? `.${name}` : name))
+    await cp(join(templates, 'project', name), join(folder, DOTFILES.includes(name) ? `.${name}` : name))
   if (flags.has('--helm')) await cp(join(templates, 'chart'), join(folder, 'chart'), { recursive: true })
   const carillon = tarball === undefined ? (spec as string) : `file:vendor/${tarball.name}`
   await writeJson(join(folder, 'package.json'), manifestOf(folder, carillon))
@@ -41,11 +41,14 @@ export async function init(context: CommandContext, [folder = '.']: readonly str
 
   const installs = !flags.has('--skip-install')
   if (installs) {
-    await context.say(`Created ${folder}. Installing dependencies with npm.`)
+    await context.print(`Created ${folder}. Installing dependencies with npm.`)
     await npm(['install'], folder, `. The project was created. To finish, run \`npm install\` in ${folder}.`)
   }
-  const first = [...(folder === '.' ? [] : [`cd ${shellWord(folder)}`]), ...(installs ? [] : ['npm install'])]
-  await context.say(`Edit handlers.ts to add your tasks. Next steps:
+  const first = [
+    ...(folder === '.' ? [] : [`cd ${shellQuote(folder)}`]),
+    ...(installs ? [] : ['npm install']),
+  ]
+  await context.print(`Edit handlers.ts to add your tasks. Next steps:
 
 ${first.map(line => `  ${line}\n`).join('')}  npm start                   start one node, with the dashboard at http://127.0.0.1:7410
   npm test                    test the schedules in virtual time
@@ -58,11 +61,11 @@ async function checkEmpty(folder: string): Promise<void> {
   const names = await readdir(folder).catch((error: NodeJS.ErrnoException) =>
     error.code === 'ENOENT'
       ? []
-      : Promise.reject(wrongUse(`Cannot use ${folder} as the project directory: ${error.message}`)),
+      : Promise.reject(usageError(`Cannot use ${folder} as the project directory: ${error.message}`)),
   )
   const other = names.find(name => name !== '.git')
   if (other !== undefined)
-    throw wrongUse(
+    throw usageError(
       `${resolve(folder)} is not empty (it contains ${other}). Choose a new directory, for example \`carillon init jobs\`.`,
     )
 }
@@ -91,10 +94,12 @@ function manifestOf(folder: string, carillon: string): object {
 async function tarballOf(
   spec: string | undefined,
 ): Promise<{ readonly name: string; readonly bytes: Buffer } | undefined> {
-  if (spec === undefined) return { name: TARBALL, bytes: await packed() }
+  if (spec === undefined) return { name: TARBALL, bytes: await packCarillon() }
   if (spec.includes('://') || !/\.(?:tgz|tar\.gz)$/.test(spec)) return undefined
   const path = spec.replace(/^file:/, '')
-  const bytes = await readFile(path).catch(error => Promise.reject(unreadable(error, path, 'the tarball')))
+  const bytes = await readFile(path).catch(error =>
+    Promise.reject(unreadableFileError(error, path, 'the tarball')),
+  )
   return { name: basename(path), bytes }
 }
 
@@ -102,20 +107,20 @@ async function tarballOf(
  * Runs `npm pack` on a copy of this package. The copy has no scripts, because they would try to rebuild from sources
  * that are not shipped.
  */
-async function packed(): Promise<Buffer> {
-  if (!existsSync(join(PACKAGE, 'dist', 'index.js')))
+async function packCarillon(): Promise<Buffer> {
+  if (!existsSync(join(PACKAGE_ROOT, 'dist', 'index.js')))
     throw new CliError(
       EXIT.failed,
       'UNSUPPORTED',
-      `This copy of Carillon is not built. Run \`npm run build\` in ${PACKAGE}.`,
+      `This copy of Carillon is not built. Run \`npm run build\` in ${PACKAGE_ROOT}.`,
     )
   const { scripts, devDependencies, ...manifest } = JSON.parse(
-    await readFile(join(PACKAGE, 'package.json'), 'utf8'),
+    await readFile(join(PACKAGE_ROOT, 'package.json'), 'utf8'),
   ) as { readonly files: readonly string[]; readonly scripts?: object; readonly devDependencies?: object }
   const copy = await mkdtemp(join(tmpdir(), 'carillon-init-'))
   try {
-    for (const name of manifest.files.filter(each => existsSync(join(PACKAGE, each))))
-      await cp(join(PACKAGE, name), join(copy, name), { recursive: true })
+    for (const name of manifest.files.filter(each => existsSync(join(PACKAGE_ROOT, each))))
+      await cp(join(PACKAGE_ROOT, name), join(copy, name), { recursive: true })
     await writeJson(join(copy, 'package.json'), manifest)
     await npm(['pack'], copy, '. Use --package to install Carillon from a tarball or another source.')
     return await readFile(join(copy, TARBALL))

@@ -10,17 +10,17 @@ import { dirname, extname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { TOKEN_PREFIX } from '../../api/mesh-options.ts'
 import { redact } from '../../lib/redact.ts'
-import { CliError, EXIT, wrongUse } from '../arguments.ts'
-import { type CommandContext, unreadable } from '../context.ts'
+import { CliError, EXIT, usageError } from '../arguments.ts'
+import { type CommandContext, unreadableFileError } from '../context.ts'
 import type { Flag, Flags } from '../flags.ts'
 import { checkUpFlags } from '../up/up-settings.ts'
 
-const UNITS = '/etc/systemd/system'
-const OWN: readonly Flag[] = ['--name', '--user', '--writable', '--to', '--print', '--force']
-const KEYS = 'encryption-keys'
+const UNIT_DIRECTORY = '/etc/systemd/system'
+const INSTALLER_FLAGS: readonly Flag[] = ['--name', '--user', '--writable', '--to', '--print', '--force']
+const KEYS_CREDENTIAL = 'encryption-keys'
 const GRACE_MS = 10_000
 /** Extra shutdown time after the grace period. Shell commands get 5 s to exit, and replication gets another 5 s. */
-const CLOSE_S = 20
+const SHUTDOWN_MARGIN_S = 20
 
 /**
  * MemoryDenyWriteExecute is omitted because it breaks V8's JIT compiler. AF_NETLINK is needed to list the machine's
@@ -53,28 +53,28 @@ export async function installService(context: CommandContext): Promise<number> {
   const { flags } = context
   const name = flags.text('--name') ?? 'carillon'
   if (!/^[a-z_][\w-]{0,30}$/i.test(name))
-    throw wrongUse(
+    throw usageError(
       `--name is '${name}'. Expected up to 31 letters, digits, underscores or hyphens, starting with a letter.`,
     )
   const user = flags.text('--user')
   if (user !== undefined && !/^\w[\w.-]*$/.test(user))
-    throw wrongUse(`--user is '${user}'. Expected the name of a user account.`)
+    throw usageError(`--user is '${user}'. Expected the name of a user account.`)
   // Validate the flags now, because invalid flags would make the service fail on every start.
   checkUpFlags(flags)
   if (flags.list('--join')?.some(each => each.trim().startsWith(TOKEN_PREFIX)))
-    throw wrongUse(
-      `Cannot put a join token in a unit file: the token is for a single start, and unit files are world-readable. Pass a node's address to --join, and set CARILLON_SECRET in ${variablesOf(name)}.`,
+    throw usageError(
+      `Cannot put a join token in a unit file: the token is for a single start, and unit files are world-readable. Pass a node's address to --join, and set CARILLON_SECRET in ${envFilePath(name)}.`,
     )
-  const exposed = upWords(flags).find(word => redact(word) !== word)
+  const exposed = upArguments(flags).find(word => redact(word) !== word)
   if (exposed !== undefined)
-    throw wrongUse(
-      `${exposed.split('=')[0]} contains a password or a token, and unit files are world-readable. Move the secret to an upper-case environment variable in ${variablesOf(name)}.`,
+    throw usageError(
+      `${exposed.split('=')[0]} contains a password or a token, and unit files are world-readable. Move the secret to an upper-case environment variable in ${envFilePath(name)}.`,
     )
   const files = await filesOf(flags)
   const program = [process.execPath, mainFile()]
-  const unit = unitOf(flags, name, program)
+  const unit = renderUnit(flags, name, program)
 
-  const closed = user === undefined ? [process.cwd(), ...program, ...files].find(isClosed) : undefined
+  const closed = user === undefined ? [process.cwd(), ...program, ...files].find(isPrivatePath) : undefined
   if (closed !== undefined)
     context.warn(
       `carillon: The service runs as its own user, who cannot read ${closed}. Pass --user, or move the files to a world-readable directory such as /opt if they contain no secrets.`,
@@ -88,12 +88,12 @@ export async function installService(context: CommandContext): Promise<number> {
     if (!existsSync(path))
       context.warn(`carillon: --writable ${path} does not exist. Create it before you start the service.`)
   if (flags.has('--print')) {
-    await context.say(unit.trimEnd())
+    await context.print(unit.trimEnd())
     return EXIT.done
   }
-  const path = join(flags.text('--to') ?? UNITS, `${name}.service`)
+  const path = join(flags.text('--to') ?? UNIT_DIRECTORY, `${name}.service`)
   await write(path, unit, flags.has('--force'))
-  await context.say(`Wrote ${path}. Put any environment variables and secrets in ${variablesOf(name)} (mode 0600). Then run:
+  await context.print(`Wrote ${path}. Put any environment variables and secrets in ${envFilePath(name)} (mode 0600). Then run:
 
   systemctl daemon-reload
   systemctl enable --now ${name}
@@ -102,25 +102,25 @@ export async function installService(context: CommandContext): Promise<number> {
   return EXIT.done
 }
 
-function unitOf(flags: Flags, name: string, program: readonly string[]): string {
+function renderUnit(flags: Flags, name: string, program: readonly string[]): string {
   const user = flags.text('--user')
-  const command = [...program, 'up', ...upWords(flags)].map(word => quoted(word).replaceAll('$', '$$$$'))
+  const command = [...program, 'up', ...upArguments(flags)].map(word => quoted(word).replaceAll('$', '$$$$'))
   // systemd passes the keys to the service as a credential, so only root needs access to the file.
   const keys = flags.text('--encryption-keys')
-  if (keys !== undefined) command.push(`--encryption-keys=\${CREDENTIALS_DIRECTORY}/${KEYS}`)
-  const stopS = Math.ceil((flags.duration('--grace') ?? GRACE_MS) / 1000) + CLOSE_S
+  if (keys !== undefined) command.push(`--encryption-keys=\${CREDENTIALS_DIRECTORY}/${KEYS_CREDENTIAL}`)
+  const stopS = Math.ceil((flags.duration('--grace') ?? GRACE_MS) / 1000) + SHUTDOWN_MARGIN_S
   const service = [
     'Type=notify',
     'NotifyAccess=all',
-    `WorkingDirectory=${plain(process.cwd())}`,
+    `WorkingDirectory=${escapeUnitValue(process.cwd())}`,
     `ExecStart=${command.join(' ')}`,
     // Offer reloading only with a crontab. Without one, SIGHUP stops the node.
     ...(flags.has('--crontab') ? ["ExecReload=/bin/sh -c 'kill -HUP $MAINPID'"] : []),
     `StateDirectory=${name}`,
     'StateDirectoryMode=0700',
     `Environment=CARILLON_DATA=%S/${name}`,
-    `EnvironmentFile=-${variablesOf(name)}`,
-    ...(keys === undefined ? [] : [`LoadCredential=${KEYS}:${plain(resolve(keys))}`]),
+    `EnvironmentFile=-${envFilePath(name)}`,
+    ...(keys === undefined ? [] : [`LoadCredential=${KEYS_CREDENTIAL}:${escapeUnitValue(resolve(keys))}`]),
     '# A mesh node reports ready only after it has connected to the other nodes.',
     'TimeoutStartSec=5min',
     '# Send SIGTERM only to the node, so that runs in flight have time to finish.',
@@ -151,9 +151,9 @@ WantedBy=multi-user.target
 }
 
 /** Returns the arguments for `carillon up`. The `--flag=value` form also works for values that start with a dash. */
-function upWords({ given }: Flags): string[] {
+function upArguments({ given }: Flags): string[] {
   return [...given]
-    .filter(([flag]) => !OWN.includes(flag) && flag !== '--encryption-keys')
+    .filter(([flag]) => !INSTALLER_FLAGS.includes(flag) && flag !== '--encryption-keys')
     .flatMap(([flag, value]) => [value ?? []].flat().map(each => (each === true ? flag : `${flag}=${each}`)))
 }
 
@@ -162,7 +162,7 @@ async function filesOf(flags: Flags): Promise<string[]> {
   const files: string[] = []
   for (const flag of ['--handlers', '--crontab', '--http-cert', '--http-key', '--encryption-keys'] as const)
     for (const path of [flags.value(flag) ?? []].flat().map(String)) {
-      await stat(path).catch(error => Promise.reject(unreadable(error, path, `the ${flag} file`)))
+      await stat(path).catch(error => Promise.reject(unreadableFileError(error, path, `the ${flag} file`)))
       if (flag !== '--encryption-keys') files.push(path)
     }
   return files
@@ -188,7 +188,7 @@ async function write(path: string, unit: string, mayReplace: boolean): Promise<v
   }
 }
 
-function variablesOf(name: string): string {
+function envFilePath(name: string): string {
   return `/etc/carillon/${name}.env`
 }
 
@@ -197,7 +197,7 @@ function mainFile(): string {
 }
 
 /** Returns true if an unprivileged user cannot read the path. */
-function isClosed(path: string): boolean {
+function isPrivatePath(path: string): boolean {
   const real = realpathSync(path)
   for (let folder = real; folder !== dirname(folder); folder = dirname(folder))
     if ((statSync(dirname(folder)).mode & 0o001) === 0) return true
@@ -205,14 +205,14 @@ function isClosed(path: string): boolean {
 }
 
 /** Escapes a value for a unit file, where `%` starts a specifier and a newline starts another setting. */
-function plain(text: string): string {
+function escapeUnitValue(text: string): string {
   if (/\p{Cc}/u.test(text))
-    throw wrongUse(
+    throw usageError(
       `${JSON.stringify(text)} contains a control character, which a unit file cannot hold. Remove the character.`,
     )
   return text.replaceAll('%', '%%')
 }
 
 function quoted(word: string): string {
-  return /^[\w@+=:,./-]+$/.test(word) ? word : `"${plain(word).replace(/["\\]/g, '\\$&')}"`
+  return /^[\w@+=:,./-]+$/.test(word) ? word : `"${escapeUnitValue(word).replace(/["\\]/g, '\\$&')}"`
 }

@@ -11,7 +11,7 @@ const NOTIFY_MS_MAX = 30_000
  * Returns a function that reports readiness. Call this before starting any child process, because a child that inherits
  * NOTIFY_SOCKET could send notifications on behalf of the service.
  */
-export function takeSupervisor(warn: (text: string) => void): () => void {
+export function createReadyNotifier(warn: (text: string) => void): () => void {
   const { NOTIFY_SOCKET, wait_ready } = process.env
   delete process.env.NOTIFY_SOCKET
   return () => {

@@ -7,7 +7,7 @@ import { isCarillonError } from '../../errors.ts'
 import type { CommandContext } from '../context.ts'
 import { type Finding, failure, ok, unknown, warning } from './finding.ts'
 
-interface DataChecked {
+interface DataCheckResult {
   readonly findings: readonly Finding[]
   /** True if a process has the directory open. */
   readonly isInUse: boolean
@@ -16,10 +16,13 @@ interface DataChecked {
 }
 
 /** Files that only their owner should read. They would let other users run commands or join the mesh. */
-const SECRETS = ['TOKEN', 'HTTP', 'METRICS_TOKEN', 'MESH_SECRET', 'NODE_KEY']
+const SECRET_FILES = ['TOKEN', 'HTTP', 'METRICS_TOKEN', 'MESH_SECRET', 'NODE_KEY']
 
-export async function data({ world }: CommandContext, directory: string): Promise<DataChecked> {
-  const closed = (finding: Finding): DataChecked => ({
+export async function checkDataDirectory(
+  { world }: CommandContext,
+  directory: string,
+): Promise<DataCheckResult> {
+  const onlyFinding = (finding: Finding): DataCheckResult => ({
     findings: [finding],
     isInUse: false,
     mayWrite: false,
@@ -27,17 +30,18 @@ export async function data({ world }: CommandContext, directory: string): Promis
   const found = await stat(directory).catch((error: NodeJS.ErrnoException) => error)
   if (found instanceof Error) {
     if (found.code === 'ENOENT')
-      return closed(ok('data', `${directory} does not exist yet (\`carillon up\` creates it)`))
-    return closed(denied(directory, found.message))
+      return onlyFinding(ok('data', `${directory} does not exist yet (\`carillon up\` creates it)`))
+    return onlyFinding(accessDenied(directory, found.message))
   }
   if (!found.isDirectory())
-    return closed(failure('data', `${directory} is not a directory`, 'Pass a directory to --data.'))
+    return onlyFinding(failure('data', `${directory} is not a directory`, 'Pass a directory to --data.'))
   const isOwner = process.getuid === undefined || process.getuid() === found.uid
-  const loose = await looseSecrets(directory)
+  const loose = await checkSecretPermissions(directory)
   const format = await readFile(join(directory, 'FORMAT'), 'utf8').catch(
     (error: NodeJS.ErrnoException) => error,
   )
-  if (format instanceof Error && format.code !== 'ENOENT') return closed(denied(directory, format.message))
+  if (format instanceof Error && format.code !== 'ENOENT')
+    return onlyFinding(accessDenied(directory, format.message))
   const owner = await ownerOf(directory)
   if (owner !== undefined && (owner.host !== hostname() || world.nodes.isAlive(owner.pid, undefined))) {
     const where = owner.host === hostname() ? '' : ` on host ${owner.host}`
@@ -47,12 +51,12 @@ export async function data({ world }: CommandContext, directory: string): Promis
   if (!isOwner) {
     // Opening the store as another user would create files that the node cannot open.
     const text = `${directory} is not in use, but its tasks were not checked because it belongs to another user`
-    return closed(unknown('data', text, 'Run this command as the user that runs the node.'))
+    return onlyFinding(unknown('data', text, 'Run this command as the user that runs the node.'))
   }
-  return { findings: [await readable(directory), ...loose], isInUse: false, mayWrite: true }
+  return { findings: [await checkReadable(directory), ...loose], isInUse: false, mayWrite: true }
 }
 
-async function readable(directory: string): Promise<Finding> {
+async function checkReadable(directory: string): Promise<Finding> {
   try {
     const { checkDataDir } = await import('../../adapters/stores/check-data-dir.ts')
     await checkDataDir(directory)
@@ -73,10 +77,10 @@ async function readable(directory: string): Promise<Finding> {
   }
 }
 
-async function looseSecrets(directory: string): Promise<Finding[]> {
+async function checkSecretPermissions(directory: string): Promise<Finding[]> {
   if (process.platform === 'win32') return []
   const findings: Finding[] = []
-  for (const name of SECRETS) {
+  for (const name of SECRET_FILES) {
     const path = join(directory, name)
     const mode = await stat(path).then(
       file => file.mode & 0o077,
@@ -87,7 +91,7 @@ async function looseSecrets(directory: string): Promise<Finding[]> {
   return findings
 }
 
-function denied(directory: string, why: string): Finding {
+function accessDenied(directory: string, why: string): Finding {
   return failure(
     'data',
     `cannot read ${directory}: ${why}`,

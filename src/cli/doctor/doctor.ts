@@ -2,20 +2,20 @@
 
 import { printable } from '../../lib/text.ts'
 import { EXIT } from '../arguments.ts'
-import { type CommandContext, faultOf, type Style } from '../context.ts'
+import { type CommandContext, type Style, toCliFailure } from '../context.ts'
 import { dataDirOf, findNode, slotsOf } from '../find-node.ts'
-import { data } from './data-checks.ts'
+import { checkDataDirectory } from './data-checks.ts'
 import { type Finding, failure, unknown } from './finding.ts'
-import { clock, disk, environment, port } from './machine-checks.ts'
-import { clocks, hanging, peers, work } from './node-checks.ts'
+import { checkDisk, checkEnvironment, checkSystemClock, port } from './machine-checks.ts'
+import { checkClockSkew, checkPeers, checkStuckRuns, checkWorkload } from './node-checks.ts'
 
 /** The default HTTP address of `carillon up`. */
-const HTTP = '127.0.0.1:7410'
+const DEFAULT_HTTP_ADDRESS = '127.0.0.1:7410'
 
 export async function doctor(context: CommandContext): Promise<number> {
   const { flags } = context
   const [listen, monitor] = [flags.text('--listen'), flags.text('--monitor')]
-  const findings: Finding[] = [...(await environment(context)), ...clock(context)]
+  const findings: Finding[] = [...(await checkEnvironment(context)), ...checkSystemClock(context)]
   const isNamed =
     flags.has('--join') || (flags.text('--url') ?? context.world.env.CARILLON_URL ?? '').trim() !== ''
   let isRunning = isNamed
@@ -23,23 +23,24 @@ export async function doctor(context: CommandContext): Promise<number> {
     const directory = dataDirOf(context)
     const slots = await slotsOf(directory)
     for (const each of slots.length === 0 ? [directory] : slots) {
-      const { findings: found, isInUse, mayWrite } = await data(context, each)
-      findings.push(...found, ...(await disk(each, mayWrite)))
+      const { findings: found, isInUse, mayWrite } = await checkDataDirectory(context, each)
+      findings.push(...found, ...(await checkDisk(each, mayWrite)))
       isRunning ||= isInUse
     }
-    if (!isRunning) findings.push(await port('--http', addressOf(flags.text('--http') ?? HTTP)))
+    if (!isRunning)
+      findings.push(await port('--http', addressOf(flags.text('--http') ?? DEFAULT_HTTP_ADDRESS)))
   }
   if (listen !== undefined) findings.push(await port('--listen', addressOf(listen, 7400)))
   if (monitor !== undefined) findings.push(await port('--monitor', addressOf(monitor)))
   if (isRunning) {
-    const { first, rest } = await running(context)
+    const { first, rest } = await checkRunningNode(context)
     findings.unshift(...first)
     findings.push(...rest)
   } else findings.push(unknown('work', 'no node is running', 'Start a node with `carillon up`.'))
-  const aimed = findings.map(({ advice, ...finding }) =>
-    advice === undefined ? finding : { ...finding, advice: context.aimed(advice) },
+  const withFlags = findings.map(({ advice, ...finding }) =>
+    advice === undefined ? finding : { ...finding, advice: context.withConnectionFlags(advice) },
   )
-  await tell(context, aimed)
+  await printFindings(context, withFlags)
   return findings.some(({ state }) => state === 'failure') ? EXIT.failed : EXIT.done
 }
 
@@ -49,19 +50,19 @@ function addressOf(text: string, port?: number): string {
   return port === undefined || /:\d+$/.test(text) ? text : `${text}:${port}`
 }
 
-async function running(
+async function checkRunningNode(
   context: CommandContext,
 ): Promise<{ readonly first: readonly Finding[]; readonly rest: readonly Finding[] }> {
   try {
     const node = await findNode(context)
     const status = await node.status()
-    const ofMesh = status.mesh === null ? [] : peers(status.mesh)
+    const ofMesh = status.mesh === null ? [] : checkPeers(status.mesh)
     return {
-      first: hanging(status, context.zone),
-      rest: [...work(status), ...clocks(status, context.now), ...ofMesh],
+      first: checkStuckRuns(status, context.zone),
+      rest: [...checkWorkload(status), ...checkClockSkew(status, context.now), ...ofMesh],
     }
   } catch (error) {
-    const { code, message } = faultOf(error)
+    const { code, message } = toCliFailure(error)
     return { first: [], rest: [failure('work', message, `See ${code} in docs/reference/errors.md.`)] }
   }
 }
@@ -73,14 +74,14 @@ const STYLES: Readonly<Record<Finding['state'], Style>> = {
   unknown: 'dim',
 }
 
-async function tell(context: CommandContext, findings: readonly Finding[]): Promise<void> {
+async function printFindings(context: CommandContext, findings: readonly Finding[]): Promise<void> {
   if (context.json) {
-    const isWell = !findings.some(({ state }) => state === 'failure')
-    return context.data({ ok: isWell, findings })
+    const isHealthy = !findings.some(({ state }) => state === 'failure')
+    return context.printJson({ ok: isHealthy, findings })
   }
   for (const { check, state, text, advice } of findings) {
     const head = `${context.paint(STYLES[state], state.padEnd(8))} ${check.padEnd(12)}`
-    await context.say(`${head} ${printable(text)}`)
-    if (advice !== undefined) await context.say(`${' '.repeat(21)} -> ${printable(advice)}`)
+    await context.print(`${head} ${printable(text)}`)
+    if (advice !== undefined) await context.print(`${' '.repeat(21)} -> ${printable(advice)}`)
   }
 }

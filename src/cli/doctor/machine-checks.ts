@@ -11,11 +11,11 @@ import { bytesText } from '../texts.ts'
 import { type Finding, failure, ok, unknown, warning } from './finding.ts'
 
 /** Every connection and every table file of the store uses a file descriptor. */
-const FILES_MIN = 4096
+const OPEN_FILES_MIN = 4096
 const THREADS_MIN = 4
 const FREE_BYTES_MIN = 128 * 2 ** 20
 const FREE_SHARE_LOW = 0.05
-const SYNCS = 10
+const FSYNC_SAMPLES = 10
 /** Slow fsyncs matter because each individually awaited `schedule()` call waits for one. */
 const SYNC_MS_SLOW = 50
 /** Network file systems by their statfs(2) type. Their locks and fsync are less reliable than those of a local disk. */
@@ -27,17 +27,17 @@ const NETWORK_TYPES: Readonly<Record<number, string>> = {
   16914839: '9p',
 }
 /** A date that is known to be in the past. A system clock that shows an earlier time is wrong. */
-const BUILT_AT = Date.UTC(2026, 0, 1)
+const EARLIEST_PLAUSIBLE_TIME = Date.UTC(2026, 0, 1)
 
-export async function environment({ world }: CommandContext): Promise<Finding[]> {
+export async function checkEnvironment({ world }: CommandContext): Promise<Finding[]> {
   const findings = [ok('environment', `Node ${process.versions.node} on ${process.platform} ${process.arch}`)]
   const limit = await openFilesMax()
-  if (limit !== undefined && limit < FILES_MIN)
+  if (limit !== undefined && limit < OPEN_FILES_MIN)
     findings.push(
       warning(
         'environment',
         `the open file limit is only ${limit}`,
-        `Raise the limit to ${FILES_MIN} or more with \`ulimit -n\`, or with LimitNOFILE= in systemd.`,
+        `Raise the limit to ${OPEN_FILES_MIN} or more with \`ulimit -n\`, or with LimitNOFILE= in systemd.`,
       ),
     )
   const threads = Number(world.env.UV_THREADPOOL_SIZE ?? Number.NaN)
@@ -58,9 +58,9 @@ async function openFilesMax(): Promise<number | undefined> {
   return soft === undefined ? undefined : Number(soft)
 }
 
-export function clock({ world, zone }: CommandContext): Finding[] {
+export function checkSystemClock({ world, zone }: CommandContext): Finding[] {
   const now = world.now()
-  if (now < BUILT_AT)
+  if (now < EARLIEST_PLAUSIBLE_TIME)
     return [
       failure(
         'clock',
@@ -75,8 +75,8 @@ export function clock({ world, zone }: CommandContext): Finding[] {
 }
 
 /** Checks the disk of a directory, which need not exist yet. With `mayWrite`, also measures fsync latency there. */
-export async function disk(directory: string, mayWrite: boolean): Promise<Finding[]> {
-  const path = await existing(resolve(directory))
+export async function checkDisk(directory: string, mayWrite: boolean): Promise<Finding[]> {
+  const path = await nearestExistingPath(resolve(directory))
   const { type, bavail, blocks, bsize, files, ffree } = await statfs(path)
   const findings: Finding[] = []
   const network = NETWORK_TYPES[type]
@@ -106,17 +106,17 @@ export async function disk(directory: string, mayWrite: boolean): Promise<Findin
   else if (blocks > 0) findings.push(ok('disk', space))
   if (files > 0 && ffree < 1000)
     findings.push(failure('disk', `only ${ffree} inodes are free`, 'Delete files to free inodes.'))
-  if (mayWrite) findings.push(await syncs(path))
+  if (mayWrite) findings.push(await checkFsyncLatency(path))
   return findings
 }
 
-async function syncs(path: string): Promise<Finding> {
+async function checkFsyncLatency(path: string): Promise<Finding> {
   const file = join(path, `doctor.${randomUUID()}.tmp`)
   const times: number[] = []
   try {
     const handle = await open(file, 'wx', 0o600)
     try {
-      for (let i = 0; i < SYNCS; i++) {
+      for (let i = 0; i < FSYNC_SAMPLES; i++) {
         const from = performance.now()
         await handle.write('x')
         await handle.datasync()
@@ -130,9 +130,9 @@ async function syncs(path: string): Promise<Finding> {
     const { code, message } = error as NodeJS.ErrnoException
     return failure('disk', `cannot write to ${path}: ${message}`, adviceToWrite(code))
   }
-  const middle = times.sort((a, b) => a - b)[SYNCS >> 1] as number
-  const text = `fsync takes ${middle.toFixed(1)} ms`
-  return middle < SYNC_MS_SLOW
+  const median = times.sort((a, b) => a - b)[FSYNC_SAMPLES >> 1] as number
+  const text = `fsync takes ${median.toFixed(1)} ms`
+  return median < SYNC_MS_SLOW
     ? ok('disk', text)
     : warning(
         'disk',
@@ -152,12 +152,12 @@ export function adviceToWrite(code: string | undefined): string {
 }
 
 /** Returns the path if it exists, or else its nearest existing ancestor. */
-async function existing(path: string): Promise<string> {
-  const isThere = await statfs(path).then(
+async function nearestExistingPath(path: string): Promise<string> {
+  const exists = await statfs(path).then(
     () => true,
     () => false,
   )
-  return isThere || dirname(path) === path ? path : existing(dirname(path))
+  return exists || dirname(path) === path ? path : nearestExistingPath(dirname(path))
 }
 
 /** Checks whether a node could listen on the address. */

@@ -4,19 +4,19 @@ import { nodeText, printable } from '../../lib/text.ts'
 import { frozenText } from '../../model/task/freeze.ts'
 import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
-import { lackText } from '../../model/task/lost-changes.ts'
+import { dataLossText } from '../../model/task/lost-changes.ts'
 import type { MeshView, StatusView } from '../../model/task/views.ts'
-import { CLOCKS_APART_MS } from '../../ports/clock.ts'
-import { counted } from '../arguments.ts'
-import { lengthText, timeText } from '../texts.ts'
+import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
+import { pluralize } from '../arguments.ts'
+import { formatDuration, timeText } from '../texts.ts'
 import { type Finding, failure, ok, warning } from './finding.ts'
 
 const LATE_MS = 10_000
 /** A two-member mesh acknowledges writes with a single replica. */
-const PAIR = 2
+const TWO_MEMBERS = 2
 
 /** Reports runs that hang or are blocked by a replay mismatch. These findings are listed first. */
-export function hanging(status: StatusView, zone: string): Finding[] {
+export function checkStuckRuns(status: StatusView, zone: string): Finding[] {
   const clock = (at: number): string => timeText(at, status.now, zone)
   const hangs = (status.hanging ?? []).map(each => {
     const text = `${hangingTitle(each, status.now, clock)}; ${hangingReason(each, status.now, clock)}`
@@ -28,7 +28,7 @@ export function hanging(status: StatusView, zone: string): Finding[] {
   return [...hangs, ...held]
 }
 
-export function work(status: StatusView): Finding[] {
+export function checkWorkload(status: StatusView): Finding[] {
   const { runs, tasks, latenessMs, withoutWorker, takesWork, refusal, lack } = status
   const findings: Finding[] = []
   if (!takesWork)
@@ -43,7 +43,7 @@ export function work(status: StatusView): Finding[] {
     findings.push(
       warning(
         'work',
-        lackText(lack),
+        dataLossText(lack),
         'Schedule the missing tasks again. Runs from that period may have been repeated.',
       ),
     )
@@ -51,7 +51,7 @@ export function work(status: StatusView): Finding[] {
     findings.push(
       failure(
         'work',
-        `no worker has the handler '${printable(name)}', and ${counted(waiting, 'run')} ${waiting === 1 ? 'is waiting' : 'are waiting'} for it`,
+        `no worker has the handler '${printable(name)}', and ${pluralize(waiting, 'run')} ${waiting === 1 ? 'is waiting' : 'are waiting'} for it`,
         'Start a process with that handler, or cancel the tasks.',
       ),
     )
@@ -59,7 +59,7 @@ export function work(status: StatusView): Finding[] {
     findings.push(
       warning(
         'work',
-        `${counted(tasks.dead, 'task')} failed permanently`,
+        `${pluralize(tasks.dead, 'task')} failed permanently`,
         'List failed tasks with `carillon ls --state dead`, and retry one with `carillon retry ID`.',
       ),
     )
@@ -73,15 +73,15 @@ export function work(status: StatusView): Finding[] {
     findings.push(
       warning(
         'work',
-        `runs are starting late (p99 delay ${lengthText(latenessMs.p99)})`,
+        `runs are starting late (p99 delay ${formatDuration(latenessMs.p99)})`,
         'Check whether a handler blocks the event loop, or raise --concurrency.',
       ),
     )
-  if (findings.length > 0 || hanging(status, 'UTC').length > 0) return findings
+  if (findings.length > 0 || checkStuckRuns(status, 'UTC').length > 0) return findings
   return [ok('work', `the node is ready: ${runs.running} running, ${runs.queued} queued`)]
 }
 
-export function peers(mesh: MeshView): Finding[] {
+export function checkPeers(mesh: MeshView): Finding[] {
   const { stores, ranges, refusals, ready = true, missing } = mesh
   const findings: Finding[] = []
   if (!ready)
@@ -124,18 +124,18 @@ export function peers(mesh: MeshView): Finding[] {
     findings.push(warning('peers', `${code}: ${printable(line)}`, `See ${code} in docs/reference/errors.md.`))
   if (findings.length > 0) return findings
   const pair =
-    stores.length === PAIR && mesh.isKeptOnce !== true
+    stores.length === TWO_MEMBERS && mesh.isKeptOnce !== true
       ? ' (add a third so that writes are still replicated while one is down)'
       : ''
-  return [ok('peers', `${counted(stores.length, 'member')}, all live${pair}`)]
+  return [ok('peers', `${pluralize(stores.length, 'member')}, all live${pair}`)]
 }
 
 /** Compares each member's clock with the queried node's clock, and that clock with this machine's. */
-export function clocks({ mesh, now }: StatusView, here: number): Finding[] {
+export function checkClockSkew({ mesh, now }: StatusView, localNow: number): Finding[] {
   const findings: Finding[] = []
   for (const { node, name, skewMs } of mesh?.stores ?? []) {
-    if (skewMs === null || Math.abs(skewMs) < CLOCKS_APART_MS) continue
-    const how = `${lengthText(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'}`
+    if (skewMs === null || Math.abs(skewMs) < CLOCK_SKEW_TOLERANCE_MS) continue
+    const how = `${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'}`
     findings.push(
       warning(
         'clock',
@@ -144,11 +144,11 @@ export function clocks({ mesh, now }: StatusView, here: number): Finding[] {
       ),
     )
   }
-  if (Math.abs(now - here) > CLOCKS_APART_MS + LATE_MS)
+  if (Math.abs(now - localNow) > CLOCK_SKEW_TOLERANCE_MS + LATE_MS)
     findings.push(
       warning(
         'clock',
-        `the clock of the node is ${lengthText(Math.abs(now - here))} ${now > here ? 'ahead of' : 'behind'} this machine's clock`,
+        `the clock of the node is ${formatDuration(Math.abs(now - localNow))} ${now > localNow ? 'ahead of' : 'behind'} this machine's clock`,
         'Synchronize both clocks with chrony or systemd-timesyncd.',
       ),
     )

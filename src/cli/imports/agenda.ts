@@ -8,7 +8,7 @@ import type { TaskOptions } from '../../model/task/options/options.ts'
 import { cronParserTimes } from '../../model/task/schedule/foreign/dialects.ts'
 import { Fields, handlerOf, priorityOf } from './fields.ts'
 import { exactNumber, jsonValues, stringifyExact } from './json.ts'
-import { type Draft, type Importer, NotTaken } from './reading.ts'
+import { type Draft, type Importer, NotImportable } from './reading.ts'
 
 const UNIT_SECONDS = new Map(
   Object.entries({
@@ -49,9 +49,9 @@ export const readAgenda: Importer = async (context, files, reading) => {
       // unique.
       const own =
         fields.choice('type', ['single', 'normal']) === 'single' && isRepeated ? name : `${name}:${id}`
-      reading.take({ from, name: name === '' ? (id ?? '') : own }, () => {
+      reading.addDraft({ from, name: name === '' ? (id ?? '') : own }, () => {
         if (name === '' || id === undefined)
-          throw new NotTaken('A document has no name or no _id, so it is not an Agenda job.')
+          throw new NotImportable('A document has no name or no _id, so it is not an Agenda job.')
         return draftOf(fields, isRepeated, tz => reading.zoneOr(tz, context, 'the machine that runs Agenda'))
       })
     }
@@ -62,7 +62,7 @@ export const readAgenda: Importer = async (context, files, reading) => {
 function draftOf(fields: Fields, isRepeated: boolean, zoneOr: (tz: string | undefined) => string): Draft {
   const nextAt = fields.instant('nextRunAt')
   if (!isRepeated && nextAt === undefined)
-    throw new NotTaken('The job is running. Wait for it to finish, then export again.')
+    throw new NotImportable('The job is running. Wait for it to finish, then export again.')
   fields.ignore(
     'lockedAt',
     'lastRunAt',
@@ -136,7 +136,7 @@ function dailyAt(text: string): string {
   const plain = text.toLowerCase().replace('noon', '12pm').replace('midnight', '12am')
   const [, hour, minute = '0', half] = /^\s*(?:at\s+)?(\d\d?)(?::(\d\d))?\s*(am|pm)?\s*$/.exec(plain) ?? []
   if (hour === undefined)
-    throw new NotTaken(`repeatAt is '${text}'. Only a time of day, such as 3:30pm, can be imported.`)
+    throw new NotImportable(`repeatAt is '${text}'. Only a time of day, such as 3:30pm, can be imported.`)
   return `${minute} ${half === undefined ? hour : (Number(hour) % 12) + (half === 'pm' ? 12 : 0)} * * *`
 }
 

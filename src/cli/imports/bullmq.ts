@@ -10,7 +10,7 @@ import { cronParserTimes } from '../../model/task/schedule/foreign/dialects.ts'
 import { DAY_MS } from '../../model/task/schedule/zone.ts'
 import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
 import { parseExact } from './json.ts'
-import { type Draft, type Importer, NotTaken, type Origin, type Reading } from './reading.ts'
+import { type Draft, type ImportCollector, type Importer, NotImportable, type Origin } from './reading.ts'
 
 type Hash = Readonly<Record<string, string>>
 
@@ -45,7 +45,7 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
     const wanted = flags.list('--queue')
     const isShard = await redis.isShard()
     if (isShard && wanted === undefined)
-      return reading.refuse(
+      return reading.reject(
         { from, name: '' },
         'The server is one shard of a Redis Cluster and lists only its own queues. Import each queue with --queue, from the shard that holds it.',
       )
@@ -59,7 +59,7 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
     for (const suffix of [':id', ':delayed', ':repeat', ':wait'])
       for (const name of await namesWith(suffix)) all.add(name)
     if (wanted === undefined && known.length === 0)
-      reading.refuse(
+      reading.reject(
         { from, name: '' },
         `The server has no queue with the prefix ${prefix} in its keys. If BullMQ uses another prefix, pass --prefix.`,
       )
@@ -71,7 +71,7 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
       )
     for (const queue of wanted ?? known.sort()) {
       if (!metas.includes(queue)) {
-        reading.refuse(
+        reading.reject(
           { from, name: queue },
           `The queue does not exist${isShard ? ' on this shard of the Redis Cluster' : ''}. Check --queue.`,
         )
@@ -102,7 +102,7 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
         const next = jobsByScheduler.get(key)?.[0]
         const zoneOr = (tz: string | undefined): string =>
           reading.zoneOr(tz, context, 'the machine that runs the workers')
-        reading.take({ from, name: `${queue}:${key}` }, () =>
+        reading.addDraft({ from, name: `${queue}:${key}` }, () =>
           inQueue(schedulerOf(Object.keys(hash).length > 0 ? hash : fieldsOfKey(key), score, next, zoneOr)),
         )
       }
@@ -113,7 +113,7 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
         if (scores.has(job.hash.rjk) && job.id.endsWith(`:${scores.get(job.hash.rjk)}`)) continue
         // Include the timestamp, because job IDs restart after a queue is obliterated.
         const name = `${queue}:${job.id}:${job.hash.timestamp}`
-        reading.take({ from, name }, () => inQueue(jobOf(job)))
+        reading.addDraft({ from, name }, () => inQueue(jobOf(job)))
       }
       await reportOtherJobs(redis, base, { from, name: queue }, reading)
     }
@@ -124,20 +124,20 @@ async function reportOtherJobs(
   redis: RedisReader,
   base: string,
   { from, name }: Origin,
-  reading: Reading,
+  reading: ImportCollector,
 ): Promise<void> {
   for (const id of await redis.list(`${base}active`))
-    reading.refuse(
+    reading.reject(
       { from, name: `${name}:${id}` },
       'The job is running. Wait for it to finish, then import again.',
     )
   for (const { value } of await redis.scores(`${base}waiting-children`))
-    reading.refuse(
+    reading.reject(
       { from, name: `${name}:${value}` },
       'The job is waiting for the children of its flow. Let the flow finish in BullMQ.',
     )
   if ((await redis.count(`${base}groups`)) > 0)
-    reading.refuse({ from, name }, 'Jobs in BullMQ Pro groups cannot be read. Let them finish in BullMQ.')
+    reading.reject({ from, name }, 'Jobs in BullMQ Pro groups cannot be read. Let them finish in BullMQ.')
   const failed = await redis.count(`${base}failed`)
   if (failed > 0) reading.notes.add(`Failed jobs in the queue ${name} that were not imported: ${failed}`)
 }
@@ -163,7 +163,7 @@ async function waitingJobs(redis: RedisReader, base: string): Promise<Job[]> {
 /** Before BullMQ 5.10, all settings were encoded in the key as `name:id:endDate:tz:pattern`. */
 function fieldsOfKey(key: string): Hash {
   const [, name, endDate = '', tz = '', when = ''] = /^(.*):[^:]*:(\d*):([^:]*):([^:]+)$/.exec(key) ?? []
-  if (name === undefined) throw new NotTaken("The job scheduler's settings are missing from Redis.")
+  if (name === undefined) throw new NotImportable("The job scheduler's settings are missing from Redis.")
   return { name, endDate, tz, [/^\d+$/.test(when) ? 'every' : 'pattern']: when }
 }
 
@@ -183,11 +183,11 @@ function schedulerOf(
   const pattern = fields.text('pattern')
   const every = fields.number('every', 1)
   if (pattern === undefined && every === undefined)
-    throw new NotTaken('The job scheduler has neither a cron pattern nor an interval.')
+    throw new NotImportable('The job scheduler has neither a cron pattern nor an interval.')
   const tz = fields.text('tz') || repeat.text('tz') || (repeat.flag('utc') === true ? 'UTC' : undefined)
   const limit = fields.number('limit') ?? repeat.number('limit')
-  const made = fields.number('ic') ?? repeat.number('count') ?? 1
-  const max = limit === undefined ? undefined : limit - made + (next === undefined ? 0 : 1)
+  const createdCount = fields.number('ic') ?? repeat.number('count') ?? 1
+  const max = limit === undefined ? undefined : limit - createdCount + (next === undefined ? 0 : 1)
   const start = fields.instant('startDate') ?? repeat.instant('startDate')
   const end = fields.instant('endDate') ?? repeat.instant('endDate')
   // The next job repeats these fields of its scheduler. `immediately` affects only the first job.
@@ -279,6 +279,6 @@ function jsonOf(text: string | undefined): unknown {
   try {
     return text === undefined ? undefined : parseExact(text)
   } catch {
-    throw new NotTaken("The job's data or options are not valid JSON.")
+    throw new NotImportable("The job's data or options are not valid JSON.")
   }
 }

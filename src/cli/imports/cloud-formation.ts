@@ -5,12 +5,12 @@
 
 import { isObject } from '../../lib/json.ts'
 import { exactNumber, stringifyExact } from './json.ts'
-import { isOpen } from './terraform.ts'
+import { isUnresolved } from './terraform.ts'
 
 /** Stops the expansion of variables that refer to each other. */
 const DEPTH_MAX = 8
 
-export function filledIn(template: unknown): unknown {
+export function resolveTemplate(template: unknown): unknown {
   const at = (...path: readonly unknown[]): unknown =>
     path.reduce((value, name) => (isObject(value) ? value[String(name)] : undefined), template)
   const parameter = (name: string): string => {
@@ -29,7 +29,7 @@ export function filledIn(template: unknown): unknown {
       // The fallback of a value from another file or from AWS is no evidence of the deployed value.
       if (/^(?:file\(|ssm|s3:|cf[:(.]|param:)/.test(choice)) return undefined
       const value = path === undefined ? undefined : at(...path.split('.'))
-      if (value !== undefined) return filled(value, depth + 1)
+      if (value !== undefined) return resolveValue(value, depth + 1)
     }
     return undefined
   }
@@ -41,7 +41,7 @@ export function filledIn(template: unknown): unknown {
     if (name === 'Fn::Join' && Array.isArray(second))
       return second.some(isObject) ? undefined : second.filter(each => each !== null).join(String(first))
     if (name === 'Fn::Equals')
-      return [first, second].some(each => isOpen(each) || typeof each === 'object')
+      return [first, second].some(each => isUnresolved(each) || typeof each === 'object')
         ? undefined
         : String(first) === String(second)
     if (name === 'Fn::Not') return typeof first === 'boolean' ? !first : undefined
@@ -53,7 +53,7 @@ export function filledIn(template: unknown): unknown {
     )
   }
 
-  const filled = (value: unknown, depth: number): unknown => {
+  const resolveValue = (value: unknown, depth: number): unknown => {
     if (typeof value === 'string') {
       if (depth > DEPTH_MAX) return value
       const whole = /^\$\{([^{}]+)\}$/.exec(value)?.[1]
@@ -61,17 +61,17 @@ export function filledIn(template: unknown): unknown {
       const text = value.replace(/\$\{([^{}]+)\}/g, (all, inner: string) =>
         textOr(variable(inner, depth), all),
       )
-      return text === value ? text : filled(text, depth + 1)
+      return text === value ? text : resolveValue(text, depth + 1)
     }
-    if (Array.isArray(value)) return value.map(each => filled(each, depth))
+    if (Array.isArray(value)) return value.map(each => resolveValue(each, depth))
     if (!isObject(value)) return value
-    const entries = Object.entries(value).map(([name, each]) => [name, filled(each, depth)] as const)
+    const entries = Object.entries(value).map(([name, each]) => [name, resolveValue(each, depth)] as const)
     const [name = '', given] = entries[0] ?? []
     if (entries.length !== 1 || !/^(?:Ref$|Fn::)/.test(name)) return Object.fromEntries(entries)
     const result = intrinsic(name, given)
     return result === undefined ? `\${${name}}` : result
   }
-  return filled(template, 0)
+  return resolveValue(template, 0)
 }
 
 function textOr(value: unknown, placeholder: string): string {

@@ -7,10 +7,10 @@ import { readdirSync } from 'node:fs'
 import { basename, dirname, resolve } from 'node:path'
 import { isObject } from '../../lib/json.ts'
 import type { CommandContext } from '../context.ts'
-import { filledIn } from './cloud-formation.ts'
+import { resolveTemplate } from './cloud-formation.ts'
 import { type DocumentFormat, documentsOf } from './documents.ts'
 import { Fields } from './fields.ts'
-import type { Reading } from './reading.ts'
+import type { ImportCollector } from './reading.ts'
 import {
   isVariableFile,
   parseTerraform,
@@ -25,7 +25,7 @@ export interface Stack {
 }
 
 /** Terraform loads these variable files automatically, in this order and before all others. */
-const AUTOMATIC = [/^terraform\.tfvars(?:\.json)?$/, /\.auto\.tfvars(?:\.json)?$/]
+const AUTO_LOADED_FILES = [/^terraform\.tfvars(?:\.json)?$/, /\.auto\.tfvars(?:\.json)?$/]
 const OVERRIDE = /(?:^|_)override\.tf(?:\.json)?$/
 const FORMAT: DocumentFormat = {
   isRelevant: path =>
@@ -34,10 +34,10 @@ const FORMAT: DocumentFormat = {
 }
 const PAUSED = 'so the task is paused'
 
-export async function stacksOf(
+export async function loadStacks(
   context: CommandContext,
   files: readonly string[],
-  reading: Reading,
+  reading: ImportCollector,
 ): Promise<Stack[]> {
   const stacks: Stack[] = []
   const terraform: TerraformFile[] = []
@@ -56,17 +56,17 @@ export async function stacksOf(
           )
         if (isVariableFile(from)) terraform.push(variableFile(from, value))
         // A Terraform plan repeats each resource in its prior state, its changes and its configuration.
-        else stacks.push({ from, value: filledIn(fields.value('plannedValues') ?? value) })
+        else stacks.push({ from, value: resolveTemplate(fields.value('plannedValues') ?? value) })
       }
   }
   return [...stacks, ...terraformStacks(terraform, reading)]
 }
 
-function terraformStacks(files: readonly TerraformFile[], reading: Reading): Stack[] {
+function terraformStacks(files: readonly TerraformFile[], reading: ImportCollector): Stack[] {
   const rank = ({ from }: TerraformFile): number =>
-    [...AUTOMATIC, /^/].findIndex(name => name.test(basename(from)))
+    [...AUTO_LOADED_FILES, /^/].findIndex(name => name.test(basename(from)))
   const ordered = files.toSorted(
-    (a, b) => rank(a) - rank(b) || (rank(a) < AUTOMATIC.length ? (a.from < b.from ? -1 : 1) : 0),
+    (a, b) => rank(a) - rank(b) || (rank(a) < AUTO_LOADED_FILES.length ? (a.from < b.from ? -1 : 1) : 0),
   )
   const folders = Map.groupBy(ordered, ({ from }) => resolve(dirname(from)))
   // Variable files in a folder of their own, such as env/prod.tfvars, apply as with -var-file.
@@ -75,7 +75,10 @@ function terraformStacks(files: readonly TerraformFile[], reading: Reading): Sta
     for (const name of own.some(({ from }) => from.endsWith('.tf')) ? readdirSync(folder) : []) {
       if (OVERRIDE.test(name))
         reading.omissions.add(`The overrides in ${name} are not merged into the resources.`)
-      else if (AUTOMATIC.some(each => each.test(name)) && !own.some(({ from }) => basename(from) === name))
+      else if (
+        AUTO_LOADED_FILES.some(each => each.test(name)) &&
+        !own.some(({ from }) => basename(from) === name)
+      )
         reading.omissions.add(`Terraform also reads ${name}. Add it to the imported files.`)
     }
     const values = terraformValues([...own, ...shared])

@@ -3,7 +3,7 @@
 import { foreignDocuments } from '../yaml.ts'
 import type { YamlDialect, YamlWarning } from '../yaml-parser.ts'
 import { jsonValues } from './json.ts'
-import { NotTaken, type Reading } from './reading.ts'
+import { type ImportCollector, NotImportable } from './reading.ts'
 import { withIndentedContinuations } from './yaml-continuations.ts'
 
 export interface DocumentFormat extends YamlDialect {
@@ -14,14 +14,14 @@ export interface DocumentFormat extends YamlDialect {
 export async function documentsOf(
   text: string,
   from: string,
-  reading: Reading,
+  reading: ImportCollector,
   { isRelevant, ...dialect }: DocumentFormat,
 ): Promise<unknown[]> {
   let jsonError: string | undefined
   try {
     if (/^\s*(?:\{\s*"|\[\s*\{)/.test(text)) return jsonValues(text)
   } catch (error) {
-    if (!(error instanceof NotTaken)) throw error
+    if (!(error instanceof NotImportable)) throw error
     // YAML in flow style starts like JSON.
     jsonError = error.message
   }
@@ -33,7 +33,7 @@ export async function documentsOf(
   }
   return documents.flatMap(document => {
     if ('error' in document) {
-      reading.refuse(
+      reading.reject(
         { from, name: '' },
         jsonError ?? `The file is not valid YAML: ${document.error}${adviceFor(text)}`,
       )

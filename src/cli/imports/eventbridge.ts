@@ -8,13 +8,13 @@ import { dirname, resolve } from 'node:path'
 import { isObject } from '../../lib/json.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { eventBridgeTimes } from '../../model/task/schedule/foreign/dialects.ts'
-import { calledModules, isDeployed, stacksOf } from './deployment.ts'
-import { attemptsOf, Fields, handlerOf, plainName } from './fields.ts'
+import { calledModules, isDeployed, loadStacks } from './deployment.ts'
+import { attemptsOf, Fields, handlerOf, normalizeFieldName } from './fields.ts'
 import { parseExact, stringifyExact } from './json.ts'
-import { type Draft, type Importer, NotTaken, type Reading, safeName } from './reading.ts'
-import { isOpen, isVariableFile } from './terraform.ts'
+import { type Draft, type ImportCollector, type Importer, NotImportable, safeName } from './reading.ts'
+import { isUnresolved, isVariableFile } from './terraform.ts'
 
-interface Found {
+interface FoundSchedule {
   readonly from: string
   /** The keys that lead to the schedule's object, without list indexes. */
   readonly path: readonly string[]
@@ -29,12 +29,21 @@ interface Found {
 }
 
 const EXPRESSION = /^\s*(cron|rate|at)\s*\((.*)\)\s*$/s
-const IS_OURS =
+const EVENTBRIDGE_TYPE =
   /^(?:aws_scheduler_schedule|awscc_(?:scheduler|events)_\w+|aws_cloudwatch_event_rule|AWS::(?:Events::Rule|Scheduler::Schedule)|Schedule(?:V2)?)$/
 /** Top-level sections that define values, as opposed to resources. */
-const VALUES = ['variable', 'locals', 'output', 'Parameters', 'Mappings', 'Outputs', 'custom', 'params']
+const VALUE_SECTIONS = [
+  'variable',
+  'locals',
+  'output',
+  'Parameters',
+  'Mappings',
+  'Outputs',
+  'custom',
+  'params',
+]
 /** Structural keys that are skipped when a schedule's name is derived from its path. */
-const FILLERS = [
+const STRUCTURAL_KEYS = [
   'Properties',
   'events',
   'schedule',
@@ -55,13 +64,13 @@ const UNIT_MS = new Map([
 ])
 
 export const readEventBridge: Importer = async (context, files, reading) => {
-  const documents = await stacksOf(context, files, reading)
+  const documents = await loadStacks(context, files, reading)
   const modules = calledModules(documents)
   const all = documents.flatMap(({ from, value }) =>
-    foundIn(value, { from, path: [], parents: [], type: undefined }, reading),
+    findSchedules(value, { from, path: [], parents: [], type: undefined }, reading),
   )
   const used = new Set(all.filter(found => !isValue(found)).map(({ expression }) => expression))
-  const isResolved = used.size > 0 && ![...used].some(isOpen)
+  const isResolved = used.size > 0 && ![...used].some(isUnresolved)
   const counts = new Map<string, number>()
   for (const found of all) {
     if (isValue(found) && (used.has(found.expression) || !EXPRESSION.test(found.expression))) continue
@@ -71,14 +80,14 @@ export const readEventBridge: Importer = async (context, files, reading) => {
       )
       continue
     }
-    const beside = documents
+    const siblings = documents
       .filter(({ from }) => dirname(from) === dirname(found.from))
       .map(({ value }) => value)
-    for (const target of targetsOf(found, beside)) {
+    for (const target of targetsOf(found, siblings)) {
       const own = nameOf(found)
       const count = (counts.get(`${found.from}\0${own}`) ?? 0) + 1
       counts.set(`${found.from}\0${own}`, count)
-      reading.take({ from: found.from, name: count === 1 ? own : `${own}:${count}` }, () =>
+      reading.addDraft({ from: found.from, name: count === 1 ? own : `${own}:${count}` }, () =>
         draftOf(found, target, modules.has(resolve(dirname(found.from)))),
       )
     }
@@ -96,18 +105,18 @@ export const readEventBridge: Importer = async (context, files, reading) => {
   )
 }
 
-function isValue({ from, path }: Found): boolean {
-  return isVariableFile(from) || VALUES.includes(path[0] ?? '')
+function isValue({ from, path }: FoundSchedule): boolean {
+  return isVariableFile(from) || VALUE_SECTIONS.includes(path[0] ?? '')
 }
 
-function foundIn(
+function findSchedules(
   value: unknown,
-  place: Pick<Found, 'from' | 'path' | 'parents' | 'type'>,
-  reading: Reading,
-): Found[] {
+  place: Pick<FoundSchedule, 'from' | 'path' | 'parents' | 'type'>,
+  reading: ImportCollector,
+): FoundSchedule[] {
   const { from, path, parents, type } = place
-  if (Array.isArray(value)) return value.flatMap(each => foundIn(each, place, reading))
-  if (isOpen(value) && CONTAINER.test(path.join('.')))
+  if (Array.isArray(value)) return value.flatMap(each => findSchedules(each, place, reading))
+  if (isUnresolved(value) && CONTAINER.test(path.join('.')))
     reading.omissions.add(
       `${from}: ${path.join('.')} is ${value}, which is not evaluated and may contain schedules.`,
     )
@@ -116,23 +125,32 @@ function foundIn(
     path[0] === 'resource'
       ? path.length === 2
       : /^(?:Resources|functions|Events|module|schedules|rules)$/.test(path.at(-1) ?? '')
-  const said =
+  const declaredType =
     path[0] === 'resource'
       ? path[1]
       : (value.Type ?? (/^aws_/.test(String(value.type)) ? value.type : undefined))
-  const own = typeof said === 'string' && !VALUES.includes(path[0] ?? '') ? said : type
+  const own =
+    typeof declaredType === 'string' && !VALUE_SECTIONS.includes(path[0] ?? '') ? declaredType : type
   return Object.entries(value).flatMap(([key, each]) => {
     if (!hasNames && /^(?:description|tags|input|environment|for_?each)$/i.test(key)) return []
     const isNamed =
-      plainName(key) === 'scheduleexpression' ||
-      (/^(?:schedule|rate)$/i.test(key) && (path.includes('events') || IS_OURS.test(own ?? '')))
+      normalizeFieldName(key) === 'scheduleexpression' ||
+      (/^(?:schedule|rate)$/i.test(key) && (path.includes('events') || EVENTBRIDGE_TYPE.test(own ?? '')))
     const expressions = [each]
       .flat()
       .filter(text => typeof text === 'string' && (isNamed ? text !== '' : EXPRESSION.test(text)))
     if (expressions.length === 0) {
-      if (plainName(key) === 'scheduleexpression' && isObject(each) && IS_OURS.test(own ?? ''))
-        reading.refuse({ from, name: path.join('.') }, `${key} is not a string. Render the template first.`)
-      return foundIn(each, { from, path: [...path, key], parents: [...parents, value], type: own }, reading)
+      if (
+        normalizeFieldName(key) === 'scheduleexpression' &&
+        isObject(each) &&
+        EVENTBRIDGE_TYPE.test(own ?? '')
+      )
+        reading.reject({ from, name: path.join('.') }, `${key} is not a string. Render the template first.`)
+      return findSchedules(
+        each,
+        { from, path: [...path, key], parents: [...parents, value], type: own },
+        reading,
+      )
     }
     return expressions.map(expression => ({
       from,
@@ -146,20 +164,20 @@ function foundIn(
   })
 }
 
-function nameOf({ object, path, key }: Found): string {
+function nameOf({ object, path, key }: FoundSchedule): string {
   const fields = new Fields(object)
   const name = fields.text('name')
   const group = fields.text('groupName') ?? 'default'
-  const place = path.findLast(each => !FILLERS.includes(each)) ?? key
-  const own = name === undefined || isOpen(name) ? place : name
-  return group === 'default' || isOpen(group) ? own : `${group}:${own}`
+  const place = path.findLast(each => !STRUCTURAL_KEYS.includes(each)) ?? key
+  const own = name === undefined || isUnresolved(name) ? place : name
+  return group === 'default' || isUnresolved(group) ? own : `${group}:${own}`
 }
 
 /**
  * Returns a schedule's targets, each of which becomes a task. Terraform declares a rule's targets as separate
  * resources.
  */
-function targetsOf({ object, path, parents }: Found, documents: readonly unknown[]): unknown[] {
+function targetsOf({ object, path, parents }: FoundSchedule, documents: readonly unknown[]): unknown[] {
   const fields = new Fields(object)
   // The EventBridge module for Terraform lists targets under the name of their rule.
   const listed =
@@ -185,12 +203,12 @@ function targetsOf({ object, path, parents }: Found, documents: readonly unknown
   return all.length === 0 ? [undefined] : all
 }
 
-function draftOf(found: Found, given: unknown, isInModule: boolean): Draft {
+function draftOf(found: FoundSchedule, given: unknown, isInModule: boolean): Draft {
   const { object, key, expression, type, path } = found
-  if (type !== undefined && !IS_OURS.test(type))
-    throw new NotTaken(`The resource type is ${type}, which is not an EventBridge schedule.`)
-  if (isOpen(expression))
-    throw new NotTaken(
+  if (type !== undefined && !EVENTBRIDGE_TYPE.test(type))
+    throw new NotImportable(`The resource type is ${type}, which is not an EventBridge schedule.`)
+  if (isUnresolved(expression))
+    throw new NotImportable(
       `The schedule '${expression}' contains an unresolved variable. Add the file that defines the variable, or fill in the value.`,
     )
   const fields = new Fields(object)
@@ -246,17 +264,17 @@ function draftOf(found: Found, given: unknown, isInModule: boolean): Draft {
 }
 
 /** Whether the schedule and its target are deployed and enabled. Every check runs, so that every doubt is reported. */
-function isActive(found: Found, given: unknown, fields: Fields, target: Fields): boolean {
-  const isIdle =
+function isActive(found: FoundSchedule, given: unknown, fields: Fields, target: Fields): boolean {
+  const hasNoTarget =
     given === undefined
       ? /^(?:aws_cloudwatch_event_rule|AWS::Events::Rule)$/.test(found.type ?? '')
       : !isObject(given)
-  if (isIdle)
+  if (hasNoTarget)
     fields.remark('targets', 'no target for this rule was found in the imported files, so the task is paused')
   if (isValue(found))
     fields.remark(found.key, 'is a variable that no resource in these files uses, so the task is paused')
   return [
-    !isIdle && !isValue(found),
+    !hasNoTarget && !isValue(found),
     isDeployed([...found.parents, found.object], fields),
     isDeployed([given], target),
     ...['state', 'enabled', 'isEnabled'].map(
@@ -268,10 +286,10 @@ function isActive(found: Found, given: unknown, fields: Fields, target: Fields):
 function whenOf(expression: string, fields: Fields): Omit<TaskOptions, 'name'> & Pick<Draft, 'times'> {
   const [, kind, inner = ''] = EXPRESSION.exec(expression) ?? []
   if (kind === undefined)
-    throw new NotTaken(`The schedule is '${expression}'. Expected cron(…), rate(…) or at(…).`)
+    throw new NotImportable(`The schedule is '${expression}'. Expected cron(…), rate(…) or at(…).`)
   const tz = fields.string('scheduleExpressionTimezone') ?? fields.string('timezone') ?? 'UTC'
-  if (isOpen(tz) && kind !== 'rate')
-    throw new NotTaken(
+  if (isUnresolved(tz) && kind !== 'rate')
+    throw new NotImportable(
       `The time zone '${tz}' contains an unresolved variable. Add the file that defines the variable, or fill in the value.`,
     )
   const window = fields.has('flexibleTimeWindow') ? fields.at('flexibleTimeWindow') : fields
@@ -299,7 +317,8 @@ function whenOf(expression: string, fields: Fields): Omit<TaskOptions, 'name'> &
   if (kind === 'cron') return { ...bounds, times: [eventBridgeTimes(inner, tz)] }
   const [, count, unit = ''] = /^\s*(\d+)\s+([a-z]+?)s?\s*$/i.exec(inner) ?? []
   const unitMs = UNIT_MS.get(unit.toLowerCase())
-  if (unitMs === undefined) throw new NotTaken(`'${expression}' is not a rate in minutes, hours or days.`)
+  if (unitMs === undefined)
+    throw new NotImportable(`'${expression}' is not a rate in minutes, hours or days.`)
   if (bounds.start === undefined)
     fields.remark('rate', 'the interval is aligned to the Unix epoch, not to the creation of the schedule')
   return { ...bounds, every: Number(count) * unitMs }
@@ -319,7 +338,7 @@ function handlerName(arn: string | undefined, path: readonly string[]): string |
     ? (/:function:([^:]+)/.exec(arn)?.[1] ?? arn.split(/[:/]/).at(-1))
     : (/\["([^"]+)"\]/.exec(arn) ??
         /^\$\{(?:data\.)?(?:aws_\w+\.|module\.|var\.|local\.)?([\w-]+)/.exec(arn))?.[1]
-  return name === undefined || isOpen(name) ? undefined : safeName(name)
+  return name === undefined || isUnresolved(name) ? undefined : safeName(name)
 }
 
 function payloadOf(target: Fields): unknown {

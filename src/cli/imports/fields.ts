@@ -6,7 +6,7 @@
  */
 
 import { isObject } from '../../lib/json.ts'
-import { NotTaken, type Remark, safeName } from './reading.ts'
+import { NotImportable, type Remark, safeName } from './reading.ts'
 
 export interface Syntax {
   /** Names must match exactly. By default, case and underscores are ignored, because formats spell the same field in several ways. */
@@ -55,21 +55,21 @@ export class Fields {
   text(name: string): string | undefined {
     const value = this.value(name)
     if (value === undefined) return undefined
-    if (typeof value !== 'object') return this.#checked(name, value)
+    if (typeof value !== 'object') return this.#checkPlaceholders(name, value)
     this.remark(name, 'not imported: the value is a list or an object instead of a string')
     return undefined
   }
 
-  /** A string that the task cannot do without, such as a part of its command. Throws NotTaken for a list or an object. */
+  /** A string that the task cannot do without, such as a part of its command. Throws NotImportable for a list or an object. */
   string(name: string, value = this.value(name)): string | undefined {
     if (value === undefined || value === null) return undefined
     if (typeof value === 'object')
-      throw new NotTaken(
+      throw new NotImportable(
         `${this.#pathOf(name)} has a list or an object where a string belongs. Quote the value, or render the template first.`,
       )
     if (typeof value !== 'string')
       this.remark(name, `has an unquoted value, which is read as '${value}': put it in quotes`)
-    return this.#checked(name, value)
+    return this.#checkPlaceholders(name, value)
   }
 
   /** A list of values that `string` accepts. */
@@ -106,13 +106,15 @@ export class Fields {
     return undefined
   }
 
-  /** Epoch milliseconds, from ISO 8601 or from a number in the source's `unit`. Throws NotTaken for an ambiguous date. */
+  /** Epoch milliseconds, from ISO 8601 or from a number in the source's `unit`. Throws NotImportable for an ambiguous date. */
   instant(name: string, unit: 'seconds' | 'milliseconds' = 'milliseconds'): number | undefined {
     const value = this.value(name)
     if (value === undefined || value === '') return undefined
     const text = typeof value === 'object' ? 'an object' : String(value)
-    const wrong = (why: string): NotTaken =>
-      new NotTaken(`${this.#pathOf(name)} is '${text}', which ${why}. Write it like 2030-01-31T09:00:00Z.`)
+    const wrong = (why: string): NotImportable =>
+      new NotImportable(
+        `${this.#pathOf(name)} is '${text}', which ${why}. Write it like 2030-01-31T09:00:00Z.`,
+      )
     if (/^\d+(?:\.\d+)?$/.test(text)) {
       const at = Math.round(Number(text) * (unit === 'seconds' ? 1000 : 1))
       // A date in the wrong unit, or written as 20300131, lands before 1974 or after 5000. The first second of 1970 means "long ago".
@@ -176,18 +178,18 @@ export class Fields {
     return [
       ...this.#remarks,
       ...[...this.#read.values()].flat().flatMap(part => part.remarks()),
-      ...unread.map(([, { name }]) => ({ field: this.#pathOf(name), reason: this.#whyUnread(name) })),
+      ...unread.map(([, { name }]) => ({ field: this.#pathOf(name), reason: this.#unreadReason(name) })),
     ]
   }
 
-  #whyUnread(name: string): string {
-    const meant = [...this.#read.keys()].find(key => plainName(key) === plainName(name))
+  #unreadReason(name: string): string {
+    const meant = [...this.#read.keys()].find(key => normalizeFieldName(key) === normalizeFieldName(name))
     return meant === undefined
       ? 'not imported'
       : `not imported: the original scheduler only recognizes the spelling ${meant}`
   }
 
-  #checked(name: string, value: unknown): string {
+  #checkPlaceholders(name: string, value: unknown): string {
     const found = this.#syntax.placeholder?.exec(String(value))?.[0]
     if (found !== undefined)
       this.remark(
@@ -202,7 +204,7 @@ export class Fields {
   }
 
   #keyOf(name: string): string {
-    return this.#syntax.isCaseSensitive === true ? name : plainName(name)
+    return this.#syntax.isCaseSensitive === true ? name : normalizeFieldName(name)
   }
 
   #pathOf(name: string): string {
@@ -211,7 +213,7 @@ export class Fields {
   }
 }
 
-export function plainName(name: string): string {
+export function normalizeFieldName(name: string): string {
   return name.replaceAll('_', '').toLowerCase()
 }
 

@@ -8,7 +8,7 @@ import type { TaskOptions } from '../../model/task/options/options.ts'
 import { graphileTimes } from '../../model/task/schedule/foreign/dialects.ts'
 import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
 import { exactNumber, parseExact } from './json.ts'
-import { type Draft, type Importer, NotTaken } from './reading.ts'
+import { type Draft, type Importer, NotImportable } from './reading.ts'
 import { timeSpan } from './time-span.ts'
 
 type Row = Record<string, unknown>
@@ -20,13 +20,13 @@ export const readGraphileWorker: Importer = async (context, sources, reading) =>
     if (source.includes('://')) {
       const schema = context.flags.text('--schema') ?? 'graphile_worker'
       await readPostgres(source, parseExact, async (database, from) => {
-        const jobs = await jobsIn(database, schema)
+        const jobs = await readJobs(database, schema)
         if (jobs === undefined)
-          reading.refuse(
+          reading.reject(
             { from, name: '' },
             `The schema ${schema} has no jobs table. If graphile-worker uses another schema, pass --schema.`,
           )
-        for (const row of jobs ?? []) reading.take({ from, name: String(row.id) }, () => jobOf(row))
+        for (const row of jobs ?? []) reading.addDraft({ from, name: String(row.id) }, () => jobOf(row))
       })
       continue
     }
@@ -36,9 +36,9 @@ export const readGraphileWorker: Importer = async (context, sources, reading) =>
       const [, pattern, task = '', query, payload] = LINE.exec(line) ?? []
       const parameters = new URLSearchParams(query)
       const options = Object.fromEntries(parameters)
-      reading.take({ from: `${source}:${i + 1}`, name: options.id ?? task }, () => {
+      reading.addDraft({ from: `${source}:${i + 1}`, name: options.id ?? task }, () => {
         if (pattern === undefined)
-          throw new NotTaken(
+          throw new NotImportable(
             'Expected five cron fields and a task name, optionally followed by ?options and a {payload}.',
           )
         reading.notes.add('Payloads have no _cron field. Use run.scheduledAt instead of _cron.ts.')
@@ -60,7 +60,7 @@ function lineOf(pattern: string, fields: Fields, payload: string | undefined): D
   fields.ignore('id')
   const fill = fields.text('fill')
   const fillMs = fill === undefined ? 0 : timeSpan(fill)
-  if (fillMs === undefined) throw new NotTaken(`fill is '${fill}'. Expected a duration such as 2d.`)
+  if (fillMs === undefined) throw new NotImportable(`fill is '${fill}'. Expected a duration such as 2d.`)
   if (fillMs > 0)
     fields.remark(
       'fill',
@@ -69,7 +69,7 @@ function lineOf(pattern: string, fields: Fields, payload: string | undefined): D
   return {
     options: {
       name: handlerOf(fields, 'task'),
-      payload: payload === undefined ? {} : json5(payload),
+      payload: payload === undefined ? {} : parseJson5(payload),
       ...(fillMs > 0 ? { misfire: { kind: 'all', max: 1000 }, startWithin: fillMs } : { misfire: 'skip' }),
       ...policyOf(fields, 'queue', attemptsOf(fields, 'max', fields.number('max') ?? 25)),
     },
@@ -83,7 +83,7 @@ function lineOf(pattern: string, fields: Fields, payload: string | undefined): D
  * Reads the underlying tables, because the `jobs` view has omitted payloads since version 0.16. Before 0.14, the table
  * stored names instead of numeric IDs.
  */
-async function jobsIn(database: PostgresReader, schema: string): Promise<Row[] | undefined> {
+async function readJobs(database: PostgresReader, schema: string): Promise<Row[] | undefined> {
   const either = async (table: string): Promise<Row[] | undefined> =>
     (await database.rows(schema, `_private_${table}`)) ?? (await database.rows(schema, table))
   const tasks = new Map((await either('tasks'))?.map(row => [row.id, row.identifier]))
@@ -97,8 +97,8 @@ async function jobsIn(database: PostgresReader, schema: string): Promise<Row[] |
 
 function jobOf(row: Row): Draft {
   const left = Number(row.max_attempts) - Number(row.attempts)
-  if (row.locked_at) throw new NotTaken('The job is running. Wait for it to finish, then import again.')
-  if (left <= 0) throw new NotTaken('The job has failed permanently.')
+  if (row.locked_at) throw new NotImportable('The job is running. Wait for it to finish, then import again.')
+  if (left <= 0) throw new NotImportable('The job has failed permanently.')
   const fields = new Fields(row)
   fields.ignore('id', 'task_id', 'job_queue_id', 'attempts', 'max_attempts', 'is_available')
   fields.ignore('created_at', 'updated_at', 'last_error', 'revision', 'locked_by')
@@ -137,7 +137,7 @@ const JSON5_TOKEN =
   /"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\/\*.*?\*\/|,(?=\s*[}\]])|[\p{L}_$][\p{L}\w$]*(?=\s*:)|[-+]?(?:0x[\da-f]+|(?:\d+\.?\d*|\.\d+)(?:e[-+]?\d+)?)/giu
 
 /** Parses JSON5 by rewriting its unquoted keys, single quotes, number formats, comments and trailing commas as JSON. */
-function json5(text: string): unknown {
+function parseJson5(text: string): unknown {
   const escaped = (token: string, hex?: string, letter = '"'): string => {
     if (hex !== undefined) return `\\u00${hex}`
     if (token === '"' || '"\\bfnrtu'.includes(letter)) return `\\${letter}`
@@ -153,6 +153,6 @@ function json5(text: string): unknown {
   try {
     return parseExact(json)
   } catch {
-    throw new NotTaken('The payload is not valid JSON5, or contains a value that JSON cannot represent.')
+    throw new NotImportable('The payload is not valid JSON5, or contains a value that JSON cannot represent.')
   }
 }

@@ -5,9 +5,9 @@
 
 import { checkZone } from '../../model/task/schedule/zone.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { counted, EXIT, wrongUse } from '../arguments.ts'
-import { type CommandContext, faultOf } from '../context.ts'
-import { checkCommands, nodeIfAny } from '../crontab/import.ts'
+import { EXIT, pluralize, usageError } from '../arguments.ts'
+import { type CommandContext, toCliFailure } from '../context.ts'
+import { checkCommands, findOptionalNode } from '../crontab/import.ts'
 import { findNode } from '../find-node.ts'
 import { ProgressBar } from '../progress.ts'
 import { type RemoteNode, scheduleInChunks } from '../remote.ts'
@@ -16,9 +16,9 @@ import type { Action } from '../specs/command.ts'
 import { tableLines } from '../table.ts'
 import { commandOfTask, instantText, scheduleText } from '../texts.ts'
 import { type PlannedTask, planTasks, type Verdict } from './plan.ts'
-import { type Importer, type Origin, Reading } from './reading.ts'
+import { ImportCollector, type Importer, type Origin } from './reading.ts'
 
-const CHUNK = 200
+const BATCH_SIZE = 200
 /** The maximum number of queued jobs in the table. `--json` lists all of them. */
 const JOBS_SHOWN_MAX = 20
 
@@ -27,17 +27,17 @@ export function importCommand(source: string, importer: Importer): Action {
     const { flags } = context
     const name = flags.text('--name') ?? source
     if (!/^[\w.-]{1,60}$/.test(name))
-      throw wrongUse(`--name is '${name}'. Expected 1 to 60 letters, digits, underscores, dots or hyphens.`)
+      throw usageError(`--name is '${name}'. Expected 1 to 60 letters, digits, underscores, dots or hyphens.`)
     try {
       checkZone(String(flags.given.get('--tz') ?? 'UTC'))
     } catch (error) {
-      throw wrongUse(`--${faultOf(error).message}`)
+      throw usageError(`--${toCliFailure(error).message}`)
     }
-    const reading = new Reading()
+    const reading = new ImportCollector()
     await importer(context, words, reading)
 
     const isDryRun = flags.has('--dry-run')
-    const node = isDryRun ? await nodeIfAny(context, 'the source') : await findNode(context)
+    const node = isDryRun ? await findOptionalNode(context, 'the source') : await findNode(context)
     const existing = new Map<string, TaskView>()
     for await (const task of node?.tasks({ tag: `import:${name}` }) ?? []) existing.set(task.id, task)
     let tasks = planTasks(reading, { name, now: context.now, existing, isPaused: flags.has('--paused') })
@@ -45,10 +45,14 @@ export function importCommand(source: string, importer: Importer): Action {
 
     const isFaulty = (): boolean => reading.notTaken.length > 0
     const isLossy = reading.omissions.size > 0 || tasks.some(({ remarks }) => remarks.length > 0)
-    const isHeld = flags.has('--strict') && (isFaulty() || isLossy)
-    if (node !== undefined && !isDryRun && !isHeld) tasks = await carryOut(context, node, tasks, reading)
-    await report(context, reading, tasks, { isChanged: !isDryRun && !isHeld, isCompared: node !== undefined })
-    return isHeld || isFaulty() ? EXIT.failed : EXIT.done
+    const isBlockedByStrict = flags.has('--strict') && (isFaulty() || isLossy)
+    if (node !== undefined && !isDryRun && !isBlockedByStrict)
+      tasks = await executePlan(context, node, tasks, reading)
+    await report(context, reading, tasks, {
+      isChanged: !isDryRun && !isBlockedByStrict,
+      isCompared: node !== undefined,
+    })
+    return isBlockedByStrict || isFaulty() ? EXIT.failed : EXIT.done
   }
 }
 
@@ -56,7 +60,7 @@ async function checkHandlers(
   context: CommandContext,
   node: RemoteNode,
   tasks: readonly PlannedTask[],
-  reading: Reading,
+  reading: ImportCollector,
   isDryRun: boolean,
 ): Promise<void> {
   const { handlers } = await node.status()
@@ -73,38 +77,38 @@ async function checkHandlers(
 }
 
 /** Resolves with the tasks that the node accepted. Rejections are recorded in `reading`. */
-async function carryOut(
+async function executePlan(
   context: CommandContext,
   node: RemoteNode,
   tasks: readonly PlannedTask[],
-  reading: Reading,
+  reading: ImportCollector,
 ): Promise<PlannedTask[]> {
-  const taken = new Set(tasks)
+  const accepted = new Set(tasks)
   const todo = tasks.filter(({ verdict }) => verdict === 'added' || verdict === 'changed')
   await requireImportRole(
     node,
     todo.map(({ options }) => options),
   )
   const bar = new ProgressBar(context, 'importing', todo.length)
-  for await (const [task, answer] of scheduleInChunks(node, todo, CHUNK, done => bar.show(done))) {
-    if ('error' in answer) {
-      reading.refuse(task, `The node rejected the task: ${answer.error.message}`)
-      taken.delete(task)
-    } else if (answer.status === 'exists' && task.verdict === 'added') task.verdict = 'unchanged'
+  for await (const [task, response] of scheduleInChunks(node, todo, BATCH_SIZE, done => bar.show(done))) {
+    if ('error' in response) {
+      reading.reject(task, `The node rejected the task: ${response.error.message}`)
+      accepted.delete(task)
+    } else if (response.status === 'exists' && task.verdict === 'added') task.verdict = 'unchanged'
   }
   bar.end()
-  return [...taken]
+  return [...accepted]
 }
 
 async function report(
   context: CommandContext,
-  { notTaken, notes, omissions }: Reading,
+  { notTaken, notes, omissions }: ImportCollector,
   tasks: readonly PlannedTask[],
   { isChanged, isCompared }: { readonly isChanged: boolean; readonly isCompared: boolean },
 ): Promise<void> {
   if (context.json) {
     const listed = tasks.map(({ schedule: _, isJob: _isJob, ...task }) => task)
-    await context.data({
+    await context.printJson({
       dryRun: !isChanged,
       compared: isCompared,
       tasks: listed,
@@ -132,13 +136,13 @@ async function report(
   ]
   const paint = (text: string, _: number, row: number): string =>
     row < 0 ? context.paint('bold', text) : text
-  if (rows.length > 0) for (const line of tableLines(columns, rows, width, paint)) await context.say(line)
+  if (rows.length > 0) for (const line of tableLines(columns, rows, width, paint)) await context.print(line)
   if (jobs.length > JOBS_SHOWN_MAX)
-    await context.say(`and ${counted(jobs.length - JOBS_SHOWN_MAX, 'more job')}`)
+    await context.print(`and ${pluralize(jobs.length - JOBS_SHOWN_MAX, 'more job')}`)
   for (const line of remarkLines(tasks)) context.warn(line)
   for (const each of notTaken) context.warn(`${originText(each)} was not imported: ${each.reason}`)
   for (const note of [...omissions, ...notes]) context.warn(note)
-  await context.say(`${isChanged ? '' : 'Nothing was changed: '}${summary(tasks, notTaken.length)}`)
+  await context.print(`${isChanged ? '' : 'Nothing was changed: '}${summary(tasks, notTaken.length)}`)
 }
 
 /** Fields with the same reason share a line, and so do the jobs of one handler. */
@@ -165,6 +169,6 @@ function summary(tasks: readonly PlannedTask[], notTaken: number): string {
   if (notTaken > 0) parts.push(`${notTaken} not imported`)
   const compared = tasks.filter(({ sameTimes }) => sameTimes !== undefined)
   const same = compared.filter(({ sameTimes }) => sameTimes).length
-  const times = `. Same run times as the source for the next year: ${same} of ${counted(compared.length, 'pattern')}`
+  const times = `. Same run times as the source for the next year: ${same} of ${pluralize(compared.length, 'pattern')}`
   return `${parts.join(', ')}${compared.length === 0 ? '' : times}`
 }

@@ -1,6 +1,6 @@
 /** Parses JSON from other schedulers without rounding. An integer beyond 2^53 stays a bigint until `exactPayload` converts and reports it. */
 
-import { NotTaken, type Remark } from './reading.ts'
+import { NotImportable, type Remark } from './reading.ts'
 
 export function parseExact(text: string): unknown {
   if (!/\d{16}/.test(text)) return JSON.parse(text)
@@ -49,7 +49,7 @@ export function jsonValues(text: string): unknown[] {
     }
     if (text.slice(start).trim() !== '') values.push(parseExact(text.slice(start)))
   } catch (error) {
-    throw new NotTaken(`Document ${values.length + 1} is not valid JSON: ${(error as Error).message}`)
+    throw new NotImportable(`Document ${values.length + 1} is not valid JSON: ${(error as Error).message}`)
   }
   return values
 }

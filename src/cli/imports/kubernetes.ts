@@ -12,7 +12,7 @@ import { type DocumentFormat, documentsOf } from './documents.ts'
 import { attemptsOf, Fields } from './fields.ts'
 import { stringifyExact } from './json.ts'
 import { type ConfigMaps, commandOf, PLACEHOLDER } from './pod-command.ts'
-import { type Draft, type Importer, NotTaken, type Reading } from './reading.ts'
+import { type Draft, type ImportCollector, type Importer, NotImportable } from './reading.ts'
 import { timeSpan } from './time-span.ts'
 
 type Manifest = Record<string, unknown>
@@ -65,7 +65,9 @@ export const readKubernetes: Importer = async (context, files, reading) => {
       return found?.at(-1)
     }
     if (kind === 'CronJob' || kind === 'ScheduledJob')
-      reading.take({ from, name: nameOf(manifest) }, () => draftOf(manifest, configMaps, context, reading))
+      reading.addDraft({ from, name: nameOf(manifest) }, () =>
+        draftOf(manifest, configMaps, context, reading),
+      )
     else if (kind === 'Kustomization' || kind === 'HelmRelease')
       reading.omissions.add(`${from}: A ${kind} cannot be imported directly. Import its rendered output.`)
     else if (/cron/i.test(String(kind)) || (isObject(spec) && 'schedule' in spec))
@@ -122,9 +124,14 @@ function nameOf(manifest: Manifest, name?: string): string {
   return namespace === 'default' || PLACEHOLDER.test(namespace) ? own : `${namespace}:${own}`
 }
 
-function draftOf(manifest: Manifest, maps: ConfigMaps, context: CommandContext, reading: Reading): Draft {
+function draftOf(
+  manifest: Manifest,
+  maps: ConfigMaps,
+  context: CommandContext,
+  reading: ImportCollector,
+): Draft {
   if (nameOf(manifest) === nameOf(manifest, ''))
-    throw new NotTaken('A CronJob has no name. Set metadata.name, or render the template first.')
+    throw new NotImportable('A CronJob has no name. Set metadata.name, or render the template first.')
   const root = new Fields(manifest, '', SYNTAX)
   const spec = root.at('spec', '')
   const template = spec.at('jobTemplate')
@@ -136,9 +143,9 @@ function draftOf(manifest: Manifest, maps: ConfigMaps, context: CommandContext, 
 
   const written = spec.text('schedule')?.trim() ?? ''
   if (written === '')
-    throw new NotTaken('The CronJob has no schedule. Set spec.schedule, or render the template first.')
+    throw new NotImportable('The CronJob has no schedule. Set spec.schedule, or render the template first.')
   if (PLACEHOLDER.test(written))
-    throw new NotTaken(`The schedule '${written}' contains a placeholder. Fill in the value first.`)
+    throw new NotImportable(`The schedule '${written}' contains a placeholder. Fill in the value first.`)
   const [, inline, pattern = ''] = /^(?:(?:CRON_)?TZ=(\S+)\s+)?(.*)$/s.exec(written) ?? []
   const zone = spec.string('timeZone')
   if (inline !== undefined) spec.drop('not imported: the schedule specifies its own time zone', 'timeZone')

@@ -6,7 +6,7 @@ import { cronParserTimes } from '../../model/task/schedule/foreign/dialects.ts'
 import { DAY_MS } from '../../model/task/schedule/zone.ts'
 import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
 import { parseExact } from './json.ts'
-import { type Draft, type Importer, NotTaken } from './reading.ts'
+import { type Draft, type Importer, NotImportable } from './reading.ts'
 
 type Row = Record<string, unknown>
 
@@ -25,7 +25,7 @@ export const readPgBoss: Importer = (context, [url = ''], reading) =>
     const schema = flags.text('--schema') ?? 'pgboss'
     const schedules = await database.rows(schema, 'schedule')
     if (schedules === undefined)
-      return reading.refuse(
+      return reading.reject(
         { from, name: '' },
         `The database has no table ${schema}.schedule. If pg-boss uses another schema, pass --schema.`,
       )
@@ -34,20 +34,20 @@ export const readPgBoss: Importer = (context, [url = ''], reading) =>
       !String(name).startsWith('__pgboss__') && flags.list('--queue')?.includes(String(name)) !== false
     const isPaused = ({ name }: Row): boolean => Boolean(queues.get(name)?.paused_on)
     for (const row of schedules.filter(isWanted))
-      reading.take({ from, name: row.key ? `${row.name}:${row.key}` : String(row.name) }, () => ({
+      reading.addDraft({ from, name: row.key ? `${row.name}:${row.key}` : String(row.name) }, () => ({
         ...scheduleOf(row, queues.get(row.name) ?? {}),
         isPaused: isPaused(row),
       }))
     // Before version 10, pg-boss had no table of queues.
     for (const name of queues.size > 0 ? (flags.list('--queue') ?? []) : [])
-      if (!queues.has(name)) reading.refuse({ from, name }, 'The queue does not exist. Check --queue.')
+      if (!queues.has(name)) reading.reject({ from, name }, 'The queue does not exist. Check --queue.')
     if (flags.has('--schedules-only')) return
     for (const { name, event } of (await database.rows(schema, 'subscription'))?.filter(isWanted) ?? [])
       reading.omissions.add(`The subscription of the queue ${name} to the event ${event} is not imported.`)
     const jobs = await database.rows(schema, 'job', "state::text IN ('created', 'retry', 'active')")
-    if (jobs === undefined) reading.refuse({ from, name: '' }, `The database has no table ${schema}.job.`)
+    if (jobs === undefined) reading.reject({ from, name: '' }, `The database has no table ${schema}.job.`)
     for (const row of jobs?.filter(isWanted) ?? [])
-      reading.take({ from, name: String(row.id) }, () => ({ ...jobOf(row), isPaused: isPaused(row) }))
+      reading.addDraft({ from, name: String(row.id) }, () => ({ ...jobOf(row), isPaused: isPaused(row) }))
   })
 
 function fieldsOf(row: Row): Fields {
@@ -100,8 +100,9 @@ function scheduleOf({ cron, timezone, data, options, ...row }: Row, queue: Row):
 
 function jobOf(row: Row): Draft {
   if (row.state === 'active')
-    throw new NotTaken('The job is running. Wait for it to finish, then import again.')
-  if (row.blocked === true) throw new NotTaken('The job is waiting for other jobs. Let it finish in pg-boss.')
+    throw new NotImportable('The job is running. Wait for it to finish, then import again.')
+  if (row.blocked === true)
+    throw new NotImportable('The job is waiting for other jobs. Let it finish in pg-boss.')
   const fields = fieldsOf(row)
   fields.ignore('id', 'state', 'blocked')
   fields.ignoreDefaults({ blocking: false, pendingDependencies: 0, upsertByKey: false, onComplete: false })
@@ -110,13 +111,13 @@ function jobOf(row: Row): Draft {
   if (Date.parse(fields.text('keepUntil') ?? '') - (at ?? 0) < (RETENTION_DAYS - 1) * DAY_MS)
     fields.remark('keepUntil', 'not imported: the task does not expire if it is still waiting at that time')
   // pg-boss increments `retryCount` only when the retry starts.
-  const made = (fields.number('retryCount') ?? 0) + (row.state === 'retry' ? 1 : 0)
+  const attemptsMade = (fields.number('retryCount') ?? 0) + (row.state === 'retry' ? 1 : 0)
   return {
     options: {
       name: handlerOf(fields, 'name'),
       payload: fields.value('data'),
       at,
-      ...policyOf(fields, fields.number('expireSeconds', 1), made),
+      ...policyOf(fields, fields.number('expireSeconds', 1), attemptsMade),
       tenant: fields.text('groupId'),
     },
     isJob: true,
@@ -128,9 +129,9 @@ function jobOf(row: Row): Draft {
 function policyOf(
   fields: Fields,
   seconds: number | undefined,
-  made = 0,
+  attemptsMade = 0,
 ): Pick<TaskOptions, 'retry' | 'priority' | 'timeout'> {
-  const max = attemptsOf(fields, 'retryLimit', (fields.number('retryLimit') ?? 0) + 1 - made)
+  const max = attemptsOf(fields, 'retryLimit', (fields.number('retryLimit') ?? 0) + 1 - attemptsMade)
   const isGrowing = fields.flag('retryBackoff') === true
   const delay = Math.max(fields.number('retryDelay') ?? 0, isGrowing ? 1 : 0)
   const maxDelay = `${Math.max(delay, fields.number('retryDelayMax') ?? 86_400)}s`

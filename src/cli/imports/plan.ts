@@ -11,19 +11,26 @@ import { hashText, idOfKey } from '../../model/task/derived-ids.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
 import { defineTask } from '../../model/task/options/validate.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
-import { optionsOf, type Times } from '../../model/task/schedule/foreign/times.ts'
+import { type ScheduleFields, toScheduleOptions } from '../../model/task/schedule/foreign/times.ts'
 import { recurrenceOf } from '../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule, Schedule } from '../../model/task/schedule/schedule.ts'
 import { checkZone, DAY_MS, instantOfLocal } from '../../model/task/schedule/zone.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { bareDefaults, plain } from '../task-plans.ts'
+import { bareDefaults, jsonRoundTrip } from '../task-plans.ts'
 import { utcText } from '../texts.ts'
 import { HandlerNames, queueTag } from './handlers.ts'
 import { exactPayload } from './json.ts'
-import { type Draft, NotTaken, type Origin, type Reading, type Remark, safeName } from './reading.ts'
-import { firstDifference, joined } from './times.ts'
+import {
+  type Draft,
+  type ImportCollector,
+  NotImportable,
+  type Origin,
+  type Remark,
+  safeName,
+} from './reading.ts'
+import { firstDifference, mergeTimes } from './times.ts'
 
-const COMPARED_MS = 366 * DAY_MS
+const COMPARISON_PERIOD_MS = 366 * DAY_MS
 const NEXT_COUNT = 5
 /** How long a finished job is remembered for deduplication. */
 const JOB_KEY_TTL = '30d'
@@ -54,7 +61,7 @@ interface PlanOptions {
 }
 
 /** Drafts that cannot become tasks are recorded as rejected in `reading`. */
-export function planTasks(reading: Reading, options: PlanOptions): PlannedTask[] {
+export function planTasks(reading: ImportCollector, options: PlanOptions): PlannedTask[] {
   const origins = new Map<string, string>()
   const handlers = new HandlerNames(reading.drafts, options.existing.values())
   return reading.drafts.flatMap(
@@ -62,10 +69,10 @@ export function planTasks(reading: Reading, options: PlanOptions): PlannedTask[]
       reading.attempt(draft, () => {
         const id = idOf(draft, options.name)
         if (origins.has(id))
-          throw new NotTaken(
+          throw new NotImportable(
             `${origins.get(id)} already has a schedule with this name. Import this schedule separately with another --name.`,
           )
-        const parts = draft.times === undefined ? [undefined] : joined(draft.times)
+        const parts = draft.times === undefined ? [undefined] : mergeTimes(draft.times)
         const handler = handlers.of(draft, options.existing.get(id))
         const { payload, remarks } = exactPayload(draft.options.payload)
         const checked = {
@@ -74,13 +81,13 @@ export function planTasks(reading: Reading, options: PlanOptions): PlannedTask[]
           remarks: [...draft.remarks, ...handler.remarks, ...remarks],
         }
         const tasks = parts.map((times, i) =>
-          planned(checked, i === 0 ? id : `${id}:${i + 1}`, times, options),
+          planTask(checked, i === 0 ? id : `${id}:${i + 1}`, times, options),
         )
         origins.set(id, draft.from)
-        const coming = tasks.filter(({ verdict }) => verdict !== 'past')
-        if (coming.length < 2) return coming.length === 0 ? tasks.slice(0, 1) : coming
-        const reason = `is split into ${coming.length} tasks, because the schedule does not fit into one task. The tasks can overlap: if two are due at the same time, both run`
-        return coming.map(task => ({ ...task, remarks: [...task.remarks, { field: 'schedule', reason }] }))
+        const active = tasks.filter(({ verdict }) => verdict !== 'past')
+        if (active.length < 2) return active.length === 0 ? tasks.slice(0, 1) : active
+        const reason = `is split into ${active.length} tasks, because the schedule does not fit into one task. The tasks can overlap: if two are due at the same time, both run`
+        return active.map(task => ({ ...task, remarks: [...task.remarks, { field: 'schedule', reason }] }))
       }) ?? [],
   )
 }
@@ -92,20 +99,20 @@ function idOf({ name, isJob, options }: Origin & Draft, importName: string): str
   return `${importName}:${safe}${safe === name ? '' : `-${hashText(name).slice(0, 6)}`}`
 }
 
-function planned(
+function planTask(
   draft: Origin & Draft,
   id: string,
-  times: Times | undefined,
+  times: ScheduleFields | undefined,
   plan: PlanOptions,
 ): PlannedTask {
   const { from, name, isJob = false, storedNextAt } = draft
   const { now } = plan
   const known = plan.existing.get(id)
   const isPaused = draft.isPaused === true || (plan.isPaused && known === undefined)
-  const options = plain({
+  const options = jsonRoundTrip({
     id,
     ...draft.options,
-    ...(times !== undefined && { ...optionsOf(times), ...boundsOf(draft, times) }),
+    ...(times !== undefined && { ...toScheduleOptions(times), ...boundsOf(draft, times) }),
     ...(isJob && { keyTtl: JOB_KEY_TTL }),
     tags: [`import:${plan.name}`, ...(draft.queue === undefined ? [] : [queueTag(draft.queue)])],
   }) as PlannedTask['options']
@@ -145,15 +152,15 @@ function planned(
     view.name === options.name &&
     view.tenant === options.tenant &&
     (view.state === 'paused' || !isPaused) &&
-    isDeepStrictEqual(plain(view.schedule), plain(schedule)) &&
+    isDeepStrictEqual(jsonRoundTrip(view.schedule), jsonRoundTrip(schedule)) &&
     isDeepStrictEqual(view.payload ?? null, options.payload ?? null) &&
-    isDeepStrictEqual(ownPolicy(view.policy), ownPolicy(policy))
+    isDeepStrictEqual(comparablePolicy(view.policy), comparablePolicy(policy))
   const verdict = known === undefined ? 'added' : isJob || isSame(known) ? 'unchanged' : 'changed'
   return { ...task, verdict, schedule, next, sameTimes, remarks }
 }
 
 /** Converts a pattern's years to start and end times, narrowed by the source's own start and end. */
-function boundsOf({ options }: Draft, { years, tz }: Times): { start?: number; end?: number } {
+function boundsOf({ options }: Draft, { years, tz }: ScheduleFields): { start?: number; end?: number } {
   if (years === undefined) return {}
   checkZone(tz)
   return {
@@ -172,7 +179,7 @@ function nextOf(schedule: RecurringSchedule, now: number): number[] {
 }
 
 function differencesOf(
-  times: Times,
+  times: ScheduleFields,
   schedule: RecurringSchedule,
   now: number,
   storedNextAt: number | undefined,
@@ -180,7 +187,12 @@ function differencesOf(
   const ours = recurrenceOf({ ...schedule, jitterMs: 0 }, '')
   const { start = now, end = Infinity } = schedule
   const text = (at: number | undefined): string => (at === undefined ? 'none' : utcText(at))
-  const difference = firstDifference(times, ours, Math.max(now, start - 1), Math.min(now + COMPARED_MS, end))
+  const difference = firstDifference(
+    times,
+    ours,
+    Math.max(now, start - 1),
+    Math.min(now + COMPARISON_PERIOD_MS, end),
+  )
   if (difference !== undefined)
     return [
       `the run times differ: the first difference is ${text(difference.theirs)} at the source and ${text(difference.ours)} in Carillon`,
@@ -193,6 +205,6 @@ function differencesOf(
 }
 
 /** Omits the fields that come from the node's profile, and the tenant, which a `TaskView` stores outside the policy. */
-function ownPolicy(policy: object): unknown {
-  return plain({ ...policy, guarantee: undefined, precision: undefined, tenant: undefined })
+function comparablePolicy(policy: object): unknown {
+  return jsonRoundTrip({ ...policy, guarantee: undefined, precision: undefined, tenant: undefined })
 }

@@ -1,7 +1,7 @@
 /** Converts a Kubernetes pod into a shell command that runs its containers. Every word that comes from the manifest is quoted. */
 
 import type { Fields } from './fields.ts'
-import { NotTaken, quoted } from './reading.ts'
+import { NotImportable, quoted } from './reading.ts'
 
 /** Looks up the data of a ConfigMap among the imported files. */
 export type ConfigMaps = (name: string | undefined) => Record<string, unknown> | undefined
@@ -21,14 +21,14 @@ export function commandOf(pod: Fields, maps: ConfigMaps, runtime: string): strin
   pod.drop('not imported: the container runs without volumes', 'volumes')
   pod.drop('not imported: log in to the image registry on the machine that runs the node', 'imagePullSecrets')
   const run = (container: Fields): string =>
-    `${runtime} run --rm --init ${runWords(container, pod, maps).join(' ')}`
+    `${runtime} run --rm --init ${runArguments(container, pod, maps).join(' ')}`
   const first = pod.list('initContainers').flatMap(container => {
     if (container.choice('restartPolicy', ['Always']) !== 'Always') return [run(container)]
     container.remark('restartPolicy', 'marks the container as a sidecar, and sidecars are not started')
     return []
   })
   const main = pod.list('containers').map(run)
-  if (main.length === 0) throw new NotTaken('The pod has no container.')
+  if (main.length === 0) throw new NotImportable('The pod has no container.')
   if (main.length === 1) return [...first, ...main].join(' && ')
   pod.remark('containers', 'run in parallel, but do not share a network')
   const starts = main.map((command, i) => `${command} & p${i}=$!; `).join('')
@@ -36,9 +36,9 @@ export function commandOf(pod: Fields, maps: ConfigMaps, runtime: string): strin
   return [...first, `{ e=0; ${starts}${waits}exit $e; }`].join(' && ')
 }
 
-function runWords(container: Fields, pod: Fields, maps: ConfigMaps): string[] {
+function runArguments(container: Fields, pod: Fields, maps: ConfigMaps): string[] {
   const image = container.string('image') ?? ''
-  if (!/^[^\s-]/.test(image)) throw new NotTaken('A container has no image.')
+  if (!/^[^\s-]/.test(image)) throw new NotImportable('A container has no image.')
   if (PLACEHOLDER.test(image))
     container.remark('image', `is '${image}', which contains a placeholder. Fill in the value`)
   else if (/[^\w./:@[\]-]|[:/]$/.test(image))
@@ -118,7 +118,9 @@ function variablesOf(container: Fields, maps: ConfigMaps): Map<string, string | 
   for (const variable of container.list('env')) {
     const name = variable.string('name') ?? ''
     if (!/^[^=]+$/.test(name))
-      throw new NotTaken("An environment variable of a container has no name, or a name that contains '='.")
+      throw new NotImportable(
+        "An environment variable of a container has no name, or a name that contains '='.",
+      )
     if (!variable.has('valueFrom')) {
       variables.set(name, expanded(variable.string('value') ?? '', variables))
       checkSubstitution(variable, 'value')

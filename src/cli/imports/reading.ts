@@ -2,7 +2,7 @@
 
 import { isCarillonError } from '../../errors.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
-import type { Times } from '../../model/task/schedule/foreign/times.ts'
+import type { ScheduleFields } from '../../model/task/schedule/foreign/times.ts'
 import type { CommandContext } from '../context.ts'
 
 export interface Remark {
@@ -14,7 +14,7 @@ export interface Draft {
   /** The task options without an ID. They also omit the schedule if `times` is set. */
   readonly options: TaskOptions
   /** The run times according to the source scheduler's own rules. */
-  readonly times?: readonly Times[] | undefined
+  readonly times?: readonly ScheduleFields[] | undefined
   /** The next occurrence that the source has stored. */
   readonly storedNextAt?: number | undefined
   /** True for a queued job, which runs once even if it is overdue. */
@@ -34,12 +34,16 @@ export interface Origin {
   readonly name: string
 }
 
-export type Importer = (context: CommandContext, words: readonly string[], reading: Reading) => Promise<void>
+export type Importer = (
+  context: CommandContext,
+  words: readonly string[],
+  reading: ImportCollector,
+) => Promise<void>
 
 /** Thrown when one schedule or job cannot become a task. The import continues with the others. */
-export class NotTaken extends Error {}
+export class NotImportable extends Error {}
 
-export class Reading {
+export class ImportCollector {
   readonly drafts: (Origin & Draft)[] = []
   readonly notTaken: (Origin & { readonly reason: string })[] = []
   /** Notes that apply to many tasks and are printed once. */
@@ -48,7 +52,7 @@ export class Reading {
   readonly omissions = new Set<string>()
 
   /** Adds the draft that `make` returns. If `make` throws `NotImportable` or INVALID, records the rejection instead. */
-  take(origin: Origin, make: () => Draft): void {
+  addDraft(origin: Origin, make: () => Draft): void {
     this.attempt(origin, () => this.drafts.push({ ...origin, ...make() }))
   }
 
@@ -56,13 +60,13 @@ export class Reading {
     try {
       return read()
     } catch (error) {
-      if (!(error instanceof NotTaken) && !isCarillonError(error, 'INVALID')) throw error
-      this.refuse(origin, error.message)
+      if (!(error instanceof NotImportable) && !isCarillonError(error, 'INVALID')) throw error
+      this.reject(origin, error.message)
       return undefined
     }
   }
 
-  refuse({ from, name }: Origin, reason: string): void {
+  reject({ from, name }: Origin, reason: string): void {
     this.notTaken.push({ from, name, reason })
   }
 
@@ -70,13 +74,18 @@ export class Reading {
    * Returns the given time zone, or else `--tz`, or else the default with a note. `zoneSource` names where the source
    * gets its zone.
    */
-  zoneOr(given: string | undefined, context: CommandContext, whose: string, usual = context.zone): string {
+  zoneOr(
+    given: string | undefined,
+    context: CommandContext,
+    zoneSource: string,
+    defaultZone = context.zone,
+  ): string {
     const zone = given || context.flags.text('--tz')
     if (zone !== undefined) return zone
     this.notes.add(
-      `Schedules without a time zone are read in ${usual}. If ${whose} uses another time zone, pass --tz.`,
+      `Schedules without a time zone are read in ${defaultZone}. If ${zoneSource} uses another time zone, pass --tz.`,
     )
-    return usual
+    return defaultZone
   }
 }
 
@@ -87,6 +96,6 @@ export function safeName(text: string): string {
 
 /** Quotes the text as a single shell word. */
 export function quoted(text: string): string {
-  if (text.includes('\0')) throw new NotTaken('The command contains a NUL character.')
+  if (text.includes('\0')) throw new NotImportable('The command contains a NUL character.')
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
 }

@@ -7,13 +7,13 @@ import { basename, dirname, join } from 'node:path'
 import { isCarillonError } from '../../errors.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { onCalendarTimes } from '../../model/task/schedule/foreign/on-calendar.ts'
-import type { Times } from '../../model/task/schedule/foreign/times.ts'
+import type { ScheduleFields } from '../../model/task/schedule/foreign/times.ts'
 import type { CommandContext } from '../context.ts'
 import { Fields } from './fields.ts'
-import { type Draft, type Importer, NotTaken, quoted, type Reading } from './reading.ts'
+import { type Draft, type ImportCollector, type Importer, NotImportable, quoted } from './reading.ts'
 import { withSpecifiers } from './unit-commands.ts'
-import { isDisabled, isUserUnit, templateOf, type Unit, unitAt } from './unit-files.ts'
-import { spanOf, workOf } from './unit-service.ts'
+import { isDisabled, isUserUnit, readUnit, templateOf, type Unit } from './unit-files.ts'
+import { serviceToOptions, spanOf } from './unit-service.ts'
 
 export const readSystemd: Importer = async (context, files, reading) => {
   /** The files that were named for each timer, by its path. */
@@ -24,12 +24,12 @@ export const readSystemd: Importer = async (context, files, reading) => {
     timers.set(timer, [...(timers.get(timer) ?? []), file])
   }
   if (timers.size === 0)
-    reading.refuse(
+    reading.reject(
       { from: files.join(', '), name: '' },
       'A service file has no schedule. Pass its .timer file.',
     )
   for (const [path, named] of timers) {
-    const timer = await unitAt(context, path, named)
+    const timer = await readUnit(context, path, named)
     const name = basename(path, '.timer')
     const serviceName = withSpecifiers(
       String(timer?.sections.Timer?.Unit ?? `${name}.service`),
@@ -38,9 +38,9 @@ export const readSystemd: Importer = async (context, files, reading) => {
     const service = context.flags.has('--systemctl')
       ? undefined
       : await serviceOf(context, basename(serviceName), path, files)
-    reading.take({ from: named[0] ?? path, name }, () => {
+    reading.addDraft({ from: named[0] ?? path, name }, () => {
       const fault = timer?.fault ?? service?.fault
-      if (fault !== undefined) throw new NotTaken(fault)
+      if (fault !== undefined) throw new NotImportable(fault)
       if (timer?.sections.Timer === undefined) throw incomplete('The unit has no [Timer] section', timer)
       if (!Object.keys(timer.sections.Timer).some(key => key.startsWith('On')))
         throw incomplete('The timer has no OnCalendar and no other trigger (names are case-sensitive)', timer)
@@ -52,9 +52,9 @@ export const readSystemd: Importer = async (context, files, reading) => {
 }
 
 /** Adds the first damaged line, which is the likely cause. */
-function incomplete(reason: string, unit: Unit | undefined): NotTaken {
+function incomplete(reason: string, unit: Unit | undefined): NotImportable {
   const [first] = unit?.remarks ?? []
-  return new NotTaken(first === undefined ? `${reason}.` : `${reason}. ${first.field} ${first.reason}.`)
+  return new NotImportable(first === undefined ? `${reason}.` : `${reason}. ${first.field} ${first.reason}.`)
 }
 
 /** Prefers the service in the timer's folder to a file of the same name elsewhere. */
@@ -68,8 +68,8 @@ async function serviceOf(
   const folders = names.flatMap(each => files.filter(file => basename(file) === each).map(dirname))
   const path = join(folders.find(folder => folder === dirname(timer)) ?? folders[0] ?? dirname(timer), name)
   const dropIns = files.filter(file => names.some(each => basename(dirname(file)) === `${each}.d`))
-  const unit = await unitAt(context, path, [])
-  return unit === undefined || dropIns.length === 0 ? unit : unitAt(context, path, dropIns)
+  const unit = await readUnit(context, path, [])
+  return unit === undefined || dropIns.length === 0 ? unit : readUnit(context, path, dropIns)
 }
 
 /**
@@ -98,7 +98,7 @@ function draftOf(
   serviceUnit: Unit | undefined,
   serviceName: string,
   context: CommandContext,
-  reading: Reading,
+  reading: ImportCollector,
 ): Draft {
   const [timerFile, serviceFile] = [fieldsOf(timerUnit), fieldsOf(serviceUnit)]
   const timer = timerFile.at('Timer')
@@ -150,7 +150,7 @@ function draftOf(
           payload: { command: `systemctl ${isUser ? '--user ' : ''}start -- ${quoted(serviceName)}` },
           retry: false,
         }
-      : workOf(service, serviceName, isUser)
+      : serviceToOptions(service, serviceName, isUser)
   return {
     options: {
       name: 'command',
@@ -178,18 +178,19 @@ function draftOf(
 function intervalOf(timer: Fields): Pick<TaskOptions, 'every' | 'from'> {
   const name = ['OnUnitActiveSec', 'OnUnitInactiveSec'].find(each => timer.has(each))
   if (name === undefined)
-    throw new NotTaken(
+    throw new NotImportable(
       'The timer has neither OnCalendar nor an interval. To run a command once at startup, use an @reboot line with `carillon up --crontab`.',
     )
   const every = spanOf(timer, name)
-  if (every === undefined) throw new NotTaken(`${name} is '${timer.value(name)}', which is not a time span.`)
+  if (every === undefined)
+    throw new NotImportable(`${name} is '${timer.value(name)}', which is not a time span.`)
   if (name === 'OnUnitInactiveSec') return { every, from: 'completion' }
   timer.remark(name, 'the interval is aligned to the Unix epoch, not to the last start of the service')
   return { every }
 }
 
 /** Like systemd, skips an invalid event if the timer has a valid event too. */
-function calendarOf(timer: Fields, zoneOr: (named: string | undefined) => string): Times[] {
+function calendarOf(timer: Fields, zoneOr: (named: string | undefined) => string): ScheduleFields[] {
   const events = timer.strings('OnCalendar')
   let invalid = 0
   return events.flatMap(event => {

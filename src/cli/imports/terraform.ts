@@ -6,7 +6,7 @@
 
 import { isObject } from '../../lib/json.ts'
 import { exactNumber, stringifyExact } from './json.ts'
-import { NotTaken } from './reading.ts'
+import { NotImportable } from './reading.ts'
 
 type Scope = Readonly<Record<string, unknown>>
 type Expression = (scope: Scope) => unknown
@@ -27,7 +27,7 @@ const NAME = /[A-Za-z_][\w-]*(?:::[\w-]+)*/y
 const DEPTH_MAX = 100
 
 /** Returns true if the value is a string with an unresolved expression. */
-export function isOpen(value: unknown): boolean {
+export function isUnresolved(value: unknown): boolean {
   return typeof value === 'string' && /[$%{]\{/.test(value)
 }
 
@@ -63,11 +63,11 @@ export function terraformValues(files: readonly TerraformFile[]): Record<string,
   } of blocks) {
     if (kind === 'variable') scope.var[name] = body.attributes.get('default')?.({})
     for (const [local, expression] of kind === 'locals' ? body.attributes : []) {
-      let [isAsked, value]: [boolean, unknown] = [false, undefined]
+      let [isEvaluated, value]: [boolean, unknown] = [false, undefined]
       // A local that refers to itself evaluates to undefined.
       const get = (): unknown => {
-        if (isAsked) return value
-        isAsked = true
+        if (isEvaluated) return value
+        isEvaluated = true
         value = expression(scope)
         return value
       }
@@ -105,25 +105,25 @@ function valuesOf({ attributes, blocks }: Body, scope: Scope): Record<string, un
         const key = Array.isArray(each) && typeof value !== 'object' ? value : index
         parent[`${name}:${key}`] = {
           ...valuesOf(body, { ...scope, each: { key, value } }),
-          for_each: isOpen(key) ? key : undefined,
+          for_each: isUnresolved(key) ? key : undefined,
         }
       }
   }
   return values
 }
 
-function partOf(value: unknown, key: unknown): unknown {
-  const isThere = typeof value === 'object' && value !== null && Object.hasOwn(value, String(key))
-  return isThere ? (value as Record<string, unknown>)[String(key)] : undefined
+function propertyOf(value: unknown, key: unknown): unknown {
+  const hasKey = typeof value === 'object' && value !== null && Object.hasOwn(value, String(key))
+  return hasKey ? (value as Record<string, unknown>)[String(key)] : undefined
 }
 
 /** Evaluates a Terraform function. Returns undefined if the result cannot be determined. */
-function called(name: string, [first, ...rest]: readonly unknown[]): unknown {
+function callFunction(name: string, [first, ...rest]: readonly unknown[]): unknown {
   if (name === 'jsonencode') return stringifyExact(first)
-  if (isOpen(first)) return undefined
+  if (isUnresolved(first)) return undefined
   if (['toset', 'tolist', 'tomap'].includes(name)) return first
   if (name === 'tostring') return typeof first === 'object' ? undefined : String(first)
-  if (name === 'lookup') return isOpen(rest[0]) ? undefined : (partOf(first, rest[0]) ?? rest[1])
+  if (name === 'lookup') return isUnresolved(rest[0]) ? undefined : (propertyOf(first, rest[0]) ?? rest[1])
   if (name !== 'format' || typeof first !== 'string' || rest.some(each => typeof each === 'object'))
     return undefined
   const verbs = /%%|%[sv]|%(?:0(\d))?d/g
@@ -143,8 +143,8 @@ function dedented(text: unknown): unknown {
   return text.replace(/^[ \t]+/gm, blanks => blanks.slice(width))
 }
 
-function operated(operator: string, a: unknown, b: unknown): unknown {
-  if (isOpen(a) || isOpen(b)) return undefined
+function applyOperator(operator: string, a: unknown, b: unknown): unknown {
+  if (isUnresolved(a) || isUnresolved(b)) return undefined
   if ([a, b].every(each => typeof each === 'object' && each !== null)) return undefined
   // A variable's declared type may convert "true" or "1", and types are not evaluated.
   if (
@@ -186,7 +186,7 @@ class Parser {
   }
 
   #expression(): Expression {
-    return this.#orItsText(() => {
+    return this.#withSourceFallback(() => {
       const condition = this.#operation(0)
       if (!this.#take(/\?/y)) return condition
       const yes = this.#within(LINES, () => this.#expression())
@@ -201,11 +201,11 @@ class Parser {
 
   #operation(level: number): Expression {
     const operators = Parser.#OPERATORS[level]
-    if (operators === undefined) return this.#orItsText(() => this.#path())
+    if (operators === undefined) return this.#withSourceFallback(() => this.#path())
     let left = this.#operation(level + 1)
     for (let operator = this.#take(operators); operator; operator = this.#take(operators)) {
       const [name, a, b] = [operator, left, this.#operation(level + 1)]
-      left = this.#orItsText(() => scope => operated(name, a(scope), b(scope)))
+      left = this.#withSourceFallback(() => scope => applyOperator(name, a(scope), b(scope)))
     }
     return left
   }
@@ -216,7 +216,7 @@ class Parser {
       const name = this.#take(/\.(?:[\w-]+|\*)|\[\*\]/y)?.slice(1)
       if (name === undefined && !this.#take(/\[/y)) return value
       const [whole, key] = [value, name === undefined ? this.#list(/\]/y)[0] : () => name]
-      value = scope => partOf(whole(scope), key?.(scope))
+      value = scope => propertyOf(whole(scope), key?.(scope))
     }
   }
 
@@ -226,7 +226,7 @@ class Parser {
     const sign = this.#take(/[!-]/y)
     if (sign !== undefined) {
       const value = this.#within(this.#blanks, () => this.#path())
-      return scope => (sign === '!' ? operated('==', value(scope) ?? '${', false) : undefined)
+      return scope => (sign === '!' ? applyOperator('==', value(scope) ?? '${', false) : undefined)
     }
     if (this.#take(/"/y)) return this.#template(/"/y, true)
     const heredoc = this.#take(/<<-?[\w-]+\r?\n/y)
@@ -244,10 +244,10 @@ class Parser {
     if (this.#take(/\{/y)) return this.#within(BLANKS, () => this.#object())
     const name = this.#expect(NAME)
     if (['true', 'false', 'null'].includes(name)) return () => JSON.parse(name)
-    if (!this.#take(/\(/y)) return scope => partOf(scope, name)
+    if (!this.#take(/\(/y)) return scope => propertyOf(scope, name)
     const values = this.#list(/\)/y)
     return scope =>
-      called(
+      callFunction(
         name,
         values.map(value => value(scope)),
       )
@@ -301,7 +301,7 @@ class Parser {
       const escaped = hasEscapes ? this.#match(/\\(?:u[0-9a-fA-F]{4}|[nrt"\\])/y) : undefined
       const text =
         escaped === undefined ? this.#match(/\$\$\{|[^"\\$%\n]+|[\s\S]/y) : JSON.parse(`"${escaped}"`)
-      if (text === undefined) throw this.#fault()
+      if (text === undefined) throw this.#syntaxError()
       parts.push(() => (text === '$${' ? '${' : text))
     }
     return scope => {
@@ -312,7 +312,7 @@ class Parser {
   }
 
   /** Makes an expression evaluate to `${its source text}` when its value is unknown. */
-  #orItsText(read: () => Expression): Expression {
+  #withSourceFallback(read: () => Expression): Expression {
     const from = this.#at
     const expression = read()
     const text = `\${${this.#text.slice(from, this.#at).trim()}}`
@@ -325,7 +325,7 @@ class Parser {
   #within<T>(blanks: RegExp, read: () => T): T {
     const before = this.#blanks
     this.#blanks = blanks
-    if (++this.#depth > DEPTH_MAX) throw this.#fault()
+    if (++this.#depth > DEPTH_MAX) throw this.#syntaxError()
     const result = read()
     this.#depth--
     this.#blanks = before
@@ -350,11 +350,13 @@ class Parser {
 
   #expect(pattern: RegExp): string {
     const found = this.#take(pattern)
-    if (found === undefined) throw this.#fault()
+    if (found === undefined) throw this.#syntaxError()
     return found
   }
 
-  #fault(): NotTaken {
-    return new NotTaken(`Cannot parse line ${this.#text.slice(0, this.#at).split('\n').length} as Terraform.`)
+  #syntaxError(): NotImportable {
+    return new NotImportable(
+      `Cannot parse line ${this.#text.slice(0, this.#at).split('\n').length} as Terraform.`,
+    )
   }
 }

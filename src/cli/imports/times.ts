@@ -3,7 +3,7 @@
  * depend on Carillon's cron or recurrence rule code.
  */
 
-import { runsOf, sorted, type Times } from '../../model/task/schedule/foreign/times.ts'
+import { consecutiveGroups, type ScheduleFields, sorted } from '../../model/task/schedule/foreign/times.ts'
 import type { Recurrence } from '../../model/task/schedule/schedule.ts'
 import { civilFromDays, DAY_MS, daysFromCivil, weekdayOf, zoneOf } from '../../model/task/schedule/zone.ts'
 
@@ -11,10 +11,10 @@ import { civilFromDays, DAY_MS, daysFromCivil, weekdayOf, zoneOf } from '../../m
  * Merges schedules that differ in only one field. Non-consecutive years are split up, because a task has only one start
  * and end.
  */
-export function joined(all: readonly Times[]): Times[] {
+export function mergeTimes(all: readonly ScheduleFields[]): ScheduleFields[] {
   let list = [...all]
   for (const field of ['seconds', 'minutes', 'hours', 'weekdays', 'days', 'months'] as const) {
-    const byRest = new Map<string, Times>()
+    const byRest = new Map<string, ScheduleFields>()
     for (const times of list) {
       const key = JSON.stringify({ ...times, [field]: times[field] === undefined })
       const other = byRest.get(key)
@@ -26,7 +26,7 @@ export function joined(all: readonly Times[]): Times[] {
     list = [...byRest.values()]
   }
   return list.flatMap(times =>
-    times.years === undefined ? [times] : runsOf(times.years).map(years => ({ ...times, years })),
+    times.years === undefined ? [times] : consecutiveGroups(times.years).map(years => ({ ...times, years })),
   )
 }
 
@@ -34,7 +34,7 @@ export function joined(all: readonly Times[]): Times[] {
  * On a day with more occurrences, only this many and the step to the next day are compared. Days near a DST transition
  * are compared in full.
  */
-const DAY_INSTANTS_MAX = 48
+const COMPARED_PER_DAY_MAX = 48
 
 export interface Difference {
   /** The source's occurrence, or undefined if it has none in the compared period. */
@@ -44,7 +44,7 @@ export interface Difference {
 
 /** Finds the first occurrence after `from` and up to `to` at which the source and the task differ. */
 export function firstDifference(
-  times: Times,
+  times: ScheduleFields,
   ours: Recurrence,
   from: number,
   to: number,
@@ -55,12 +55,12 @@ export function firstDifference(
   )
   let last = from
   for (let day = Math.floor(from / DAY_MS) - 1; day <= to / DAY_MS + 1; day++) {
-    if (!isDayOf(times, day)) continue
+    if (!firesOnDay(times, day)) continue
     const midnight = day * DAY_MS
     const before = zone.segmentAt(midnight - DAY_MS).offset
     const after = zone.segmentAt(midnight + 2 * DAY_MS).offset
-    const isBrief = before === after && last > from && clock.length > DAY_INSTANTS_MAX
-    const instants = (isBrief ? clock.slice(0, DAY_INSTANTS_MAX) : clock).flatMap(time => {
+    const isBrief = before === after && last > from && clock.length > COMPARED_PER_DAY_MAX
+    const instants = (isBrief ? clock.slice(0, COMPARED_PER_DAY_MAX) : clock).flatMap(time => {
       const readings = sorted([midnight + time - before, midnight + time - after])
       const real = readings.filter(at => at + zone.segmentAt(at).offset === midnight + time)
       if (real.length === 0) return times.dst.gap === 'shift' ? [midnight + time - before] : []
@@ -78,7 +78,10 @@ export function firstDifference(
 }
 
 /** `day` is the number of days since the Unix epoch. */
-function isDayOf({ years, months, days, weekdays, isEither, isWorkday }: Times, day: number): boolean {
+function firesOnDay(
+  { years, months, days, weekdays, isEither, isWorkday }: ScheduleFields,
+  day: number,
+): boolean {
   const { year, month, day: date } = civilFromDays(day)
   if (!months.includes(month) || years?.includes(year) === false) return false
   const length = daysFromCivil(year, month + 1, 1) - daysFromCivil(year, month, 1)

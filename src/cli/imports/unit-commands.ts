@@ -4,7 +4,7 @@
  * parsed and quoted again.
  */
 
-import { NotTaken, quoted } from './reading.ts'
+import { NotImportable, quoted } from './reading.ts'
 import { appendWords } from './unit-environment.ts'
 
 /** The setting that is being converted. */
@@ -27,7 +27,7 @@ interface UnitWord {
 }
 
 /** Shell expressions for the user and machine specifiers, which are evaluated when the task runs. */
-const AT_RUN: Readonly<Record<string, string>> = {
+const RUNTIME_SPECIFIERS: Readonly<Record<string, string>> = {
   h: '"$HOME"',
   u: '"$(id -un)"',
   U: '"$(id -u)"',
@@ -67,7 +67,7 @@ export function withSpecifiers(text: string, unit: string): string {
 /** The shell commands for one `Exec…=` line, in which a lone `;` separates commands. */
 export function shellCommands(line: string, setting: Setting, environment: UnitEnvironment): string[] {
   const { words, isClosed } = wordsOf(line)
-  if (!isClosed) throw new NotTaken(`${setting.unit} has a quote that is not closed.`)
+  if (!isClosed) throw new NotImportable(`${setting.unit} has a quote that is not closed.`)
   if (words.some(({ written }) => written === '#'))
     setting.remark(
       'has a #, which does not start a comment. The rest of the line is passed as arguments, as in systemd',
@@ -79,7 +79,7 @@ export function shellCommands(line: string, setting: Setting, environment: UnitE
   if (commands.at(-1)?.length === 0) commands.pop()
   return commands.map(([first = '', ...args]) => {
     const [, prefixes = '', program = ''] = /^([-@:+!|]*)(.*)$/s.exec(first) ?? []
-    if (program === '') throw new NotTaken(`${setting.unit} has an empty command.`)
+    if (program === '') throw new NotImportable(`${setting.unit} has an empty command.`)
     if (/[+!]/.test(prefixes))
       setting.remark("runs with the node's privileges, because the + and ! prefixes are not imported")
     if (prefixes.includes('@')) {
@@ -102,7 +102,7 @@ function processCommand(
   { variables, loads }: UnitEnvironment,
 ): string {
   if (/^\$|\$\{/.test(program))
-    throw new NotTaken(
+    throw new NotImportable(
       `The program of ${setting.unit} is '${program}', but systemd does not expand variables in a program path.`,
     )
   if (!/^[/%]/.test(program) && variables.has('PATH'))
@@ -146,7 +146,7 @@ function processCommand(
 export function valueWord(text: string, { unit, remark }: Setting): string {
   let [word, literal] = ['', '']
   for (const [i, part] of text.split(/(%.)/).entries()) {
-    const atRun = AT_RUN[part.slice(1)]
+    const atRun = RUNTIME_SPECIFIERS[part.slice(1)]
     if (i % 2 === 0) literal += part
     else if (part === '%%') literal += '%'
     else if (atRun !== undefined) [word, literal] = [`${word}${literal && quoted(literal)}${atRun}`, '']

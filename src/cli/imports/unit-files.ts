@@ -2,7 +2,7 @@
 
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { linesOfFile, wrongByte } from '../../lib/text.ts'
+import { firstInvalidByte, linesOfFile } from '../../lib/text.ts'
 import type { CommandContext } from '../context.ts'
 import type { Remark } from './reading.ts'
 
@@ -38,7 +38,7 @@ const LISTS = [
 const SEARCH_PATH = ['etc', 'run', 'usr/local/lib', 'usr/lib', 'lib']
 
 /** Reads the unit or its template, then its drop-ins in name order, then the other `named` files. Returns undefined if there is no file. */
-export async function unitAt(
+export async function readUnit(
   context: CommandContext,
   path: string,
   named: readonly string[],
@@ -109,7 +109,7 @@ function readInto(unit: Unit, text: string, file: string): void {
     const title = /^\[(.+)\]$/.exec(line)?.[1]
     const [, name, value = ''] = /^([\w.-]+)[ \t]*=[ \t]*(.*)$/s.exec(line) ?? []
     if (name === 'Description') continue
-    if (wrongByte(line) !== undefined) unit.fault = `${field} is not UTF-8. Save the file as UTF-8.`
+    if (firstInvalidByte(line) !== undefined) unit.fault = `${field} is not UTF-8. Save the file as UTF-8.`
     if (/[\u00a0\u202f\u200b\u2018\u2019\u201c\u201d]/.test(line))
       unit.remarks.push({
         field,

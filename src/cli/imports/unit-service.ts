@@ -2,12 +2,12 @@
 
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import type { Fields } from './fields.ts'
-import { NotTaken } from './reading.ts'
+import { NotImportable } from './reading.ts'
 import { timeSpan } from './time-span.ts'
 import { pathWord, type Setting, shellCommands, valueWord, wordsOf } from './unit-commands.ts'
 import { loadEnvironment, withFunctions } from './unit-environment.ts'
 
-export function workOf(
+export function serviceToOptions(
   service: Fields,
   unit: string,
   isUser: boolean,
@@ -32,7 +32,7 @@ export function workOf(
   ]
   const folder = service.text('WorkingDirectory') ?? (isUser ? '~' : '/')
   if (!/^-?(?:[/%]|~$)/.test(folder))
-    throw new NotTaken(`WorkingDirectory of ${unit} is '${folder}', which is not an absolute path.`)
+    throw new NotImportable(`WorkingDirectory of ${unit} is '${folder}', which is not an absolute path.`)
   const cd = `cd ${valueWord(folder.replace(/^-/, '').replace(/^~/, '%h'), setting('WorkingDirectory'))}`
   const steps = [
     folder.startsWith('-') ? `{ ${cd} 2>/dev/null || cd /; }` : cd,

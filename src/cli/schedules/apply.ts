@@ -3,23 +3,30 @@
  * Removed tasks are cancelled last, and only if all other tasks were accepted, so renaming a task never leaves a gap.
  */
 
-import { refusedOf } from '../../http/route.ts'
-import type { Refused } from '../../http/schemas/shared.ts'
+import { collectRejections } from '../../http/route.ts'
+import type { RejectedIds } from '../../http/schemas/shared.ts'
 import { inParallel } from '../../lib/in-parallel.ts'
 import { printable } from '../../lib/text.ts'
-import { byName } from '../../model/task/schedule/calendars/calendar.ts'
-import { exactLength } from '../../model/task/schedule/duration.ts'
+import { indexCalendars } from '../../model/task/schedule/calendars/calendar.ts'
+import { formatExactDuration } from '../../model/task/schedule/duration.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { awaitedOf } from '../../model/task/when.ts'
-import { CliError, counted, EXIT } from '../arguments.ts'
+import { dependencyIdsOf } from '../../model/task/when.ts'
+import { CliError, EXIT, pluralize } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { type RemoteNode, scheduleInChunks } from '../remote.ts'
-import { type Action, type Change, isOf, missingAwaited, type PlannedTask, planSchedules } from './plan.ts'
+import {
+  type Action,
+  belongsToFile,
+  type Change,
+  missingDependencyWarnings,
+  type PlannedTask,
+  planSchedules,
+} from './plan.ts'
 import { readSchedules, type SchedulesFile, tagOf } from './schedules-file.ts'
 
 /** Tasks per call. If the node rejects a call, its tasks are sent again one by one. */
-const CHUNK = 500
+const BATCH_SIZE = 500
 /** Concurrent batches of cancellations, which share their disk syncs. */
 const CANCEL_LANES = 8
 /** Listing this many tasks costs about as much as fetching one by its id. */
@@ -27,7 +34,7 @@ const LISTED_PER_LOOKUP = 20
 /** Fewer ids than this are always fetched one by one. */
 const LIST_FROM_IDS = 50
 
-interface Compared {
+interface Comparison {
   readonly node: RemoteNode
   readonly file: SchedulesFile
   readonly tasks: readonly PlannedTask[]
@@ -55,20 +62,20 @@ export async function apply(context: CommandContext, [path = '-']: readonly stri
       'CONFLICT',
       `Nothing was changed: ${doubt}. If this is intended, pass --force.`,
     )
-  const done = await carryOut(node, file, tasks)
+  const done = await executePlan(node, file, tasks)
   await report(context, file, done, true)
   return done.some(hasError) ? EXIT.failed : EXIT.done
 }
 
-async function compare(context: CommandContext, path: string): Promise<Compared> {
+async function compare(context: CommandContext, path: string): Promise<Comparison> {
   const file = await readSchedules(context, path)
   const node = await findNode(context)
   const known = new Map<string, TaskView>()
   for await (const task of node.tasks({ tag: tagOf(file.name) }))
-    if (isOf(file.name, task)) known.set(task.id, task)
+    if (belongsToFile(file.name, task)) known.set(task.id, task)
   const before = known.size
   const definitions = file.tasks.map(({ definition }) => definition)
-  const ids = new Set(definitions.flatMap(({ id, schedule }) => [id, ...(awaitedOf(schedule) ?? [])]))
+  const ids = new Set(definitions.flatMap(({ id, schedule }) => [id, ...(dependencyIdsOf(schedule) ?? [])]))
   for (const id of known.keys()) ids.delete(id)
   for (const task of await findTasks(node, ids)) known.set(task.id, task)
   const { handlers } = await node.status()
@@ -76,14 +83,14 @@ async function compare(context: CommandContext, path: string): Promise<Compared>
   for (const name of new Set(definitions.map(({ name }) => name)))
     if (!handlers.includes(name))
       context.warn(`carillon: No worker has the handler '${name}' yet. Its runs will wait.`)
-  const present = { tasks: known, calendars: byName(await node.calendars.list()), now: context.now }
+  const present = { tasks: known, calendars: indexCalendars(await node.calendars.list()), now: context.now }
   const doubt =
     file.tasks.length * 2 < before
-      ? `${path} has ${counted(file.tasks.length, 'task')}, but previously had ${before}`
+      ? `${path} has ${pluralize(file.tasks.length, 'task')}, but previously had ${before}`
       : undefined
   const tasks = planSchedules(file, present, context.flags.has('--adopt'))
   // Only a warning, because a program or another file may create the awaited task later.
-  for (const warning of missingAwaited(file, present, tasks)) context.warn(`carillon: ${warning}`)
+  for (const warning of missingDependencyWarnings(file, present, tasks)) context.warn(`carillon: ${warning}`)
   return { node, file, tasks, doubt }
 }
 
@@ -107,39 +114,39 @@ async function findTasks(node: RemoteNode, ids: ReadonlySet<string>): Promise<Ta
 }
 
 /** Executes the plan and returns it with the actual outcome of each task. */
-async function carryOut(
+async function executePlan(
   node: RemoteNode,
   file: SchedulesFile,
   planned: readonly PlannedTask[],
 ): Promise<PlannedTask[]> {
   const tasks = new Map(planned.map(task => [task.id, task]))
   const wanted = file.tasks.filter(({ definition }) => tasks.get(definition.id)!.action in MARKS)
-  for await (const [task, answer] of scheduleInChunks(node, wanted, CHUNK)) {
+  for await (const [task, response] of scheduleInChunks(node, wanted, BATCH_SIZE)) {
     const { id } = task.definition
-    if ('error' in answer) tasks.set(id, { ...tasks.get(id)!, error: answer.error.message })
-    else if (answer.ended === true) tasks.set(id, { id, action: 'over', changes: [] })
+    if ('error' in response) tasks.set(id, { ...tasks.get(id)!, error: response.error.message })
+    else if (response.ended === true) tasks.set(id, { id, action: 'over', changes: [] })
   }
-  const isWhole = ![...tasks.values()].some(hasError)
+  const allAccepted = ![...tasks.values()].some(hasError)
   const ending = planned.filter(({ action }) => action === 'end').map(({ id }) => id)
-  const staying = isWhole
+  const notCancelled = allAccepted
     ? await cancelAll(node, ending)
     : ending.map(id => ({
         id,
         message: 'The task was not cancelled, because another task in the file was rejected.',
       }))
-  for (const { id, message } of staying) tasks.set(id, { ...tasks.get(id)!, error: message })
+  for (const { id, message } of notCancelled) tasks.set(id, { ...tasks.get(id)!, error: message })
   return [...tasks.values()]
 }
 
 /** Returns the tasks that could not be cancelled. */
-async function cancelAll(node: RemoteNode, ids: readonly string[]): Promise<Refused> {
-  const lanes = Map.groupBy(ids, (_, index) => Math.floor(index / CHUNK) % CANCEL_LANES)
+async function cancelAll(node: RemoteNode, ids: readonly string[]): Promise<RejectedIds> {
+  const lanes = Map.groupBy(ids, (_, index) => Math.floor(index / BATCH_SIZE) % CANCEL_LANES)
   return (await Promise.all(Array.from(lanes.values(), lane => cancelInBatches(node, lane)))).flat()
 }
 
-async function cancelInBatches(node: RemoteNode, ids: readonly string[]): Promise<Refused> {
-  if (node.each === undefined) return refusedOf(ids, id => node.cancel(id), undefined)
-  const pages: Refused[] = []
+async function cancelInBatches(node: RemoteNode, ids: readonly string[]): Promise<RejectedIds> {
+  if (node.each === undefined) return collectRejections(ids, id => node.cancel(id), undefined)
+  const pages: RejectedIds[] = []
   for await (const { refused } of node.each('cancel', ids)) pages.push(refused)
   return pages.flat()
 }
@@ -162,20 +169,20 @@ async function report(
   tasks: readonly PlannedTask[],
   isApplied: boolean,
 ): Promise<void> {
-  if (context.json) return context.data({ name, applied: isApplied, tasks })
+  if (context.json) return context.printJson({ name, applied: isApplied, tasks })
   for (const { id, action, changes, error } of tasks) {
     if (action === 'unchanged' || action === 'over') continue
     const [mark, style] = error === undefined ? MARKS[action] : (['!', 'red'] as const)
     // The node remembers that a task has reached its `max`, but reveals this only when the task is scheduled.
-    const mayBeOver = !isApplied && action === 'add' && changes.some(({ option }) => option === 'max')
+    const mayHaveFinished = !isApplied && action === 'add' && changes.some(({ option }) => option === 'max')
     const why =
       error === undefined
-        ? mayBeOver
+        ? mayHaveFinished
           ? ', unless it has already reached its maximum number of runs'
           : ''
-        : `: ${context.aimed(error)}`
-    await context.say(context.paint(style, printable(`${mark} ${id}${why}`)))
-    for (const change of changes) await context.say(`    ${changeText(change, action)}`)
+        : `: ${context.withConnectionFlags(error)}`
+    await context.print(context.paint(style, printable(`${mark} ${id}${why}`)))
+    for (const change of changes) await context.print(`    ${changeText(change, action)}`)
   }
   const count = (action: Action): number => tasks.filter(task => task.action === action && !task.error).length
   const parts = (['add', 'change', 'end'] as const).map(
@@ -184,13 +191,13 @@ async function report(
   parts.push(`${count('unchanged')} unchanged`)
   if (count('over') > 0) parts.push(`${count('over')} already finished`)
   if (tasks.some(hasError)) parts.push(`${tasks.filter(hasError).length} rejected`)
-  await context.say(`${name}: ${parts.join(', ')}${isApplied ? '' : '. Nothing was changed'}`)
+  await context.print(`${name}: ${parts.join(', ')}${isApplied ? '' : '. Nothing was changed'}`)
 }
 
 function changeText({ option, from, to }: Change, action: Action): string {
   const textOf = (value: unknown): string => {
     if (value === undefined) return '(none)'
-    if (typeof value === 'number' && DURATIONS.includes(option)) return exactLength(value)
+    if (typeof value === 'number' && DURATIONS.includes(option)) return formatExactDuration(value)
     const text = typeof value === 'string' && option !== 'payload' ? value : JSON.stringify(value)
     return printable(text.length > VALUE_LENGTH_MAX ? `${text.slice(0, VALUE_LENGTH_MAX)}...` : text)
   }

@@ -5,16 +5,16 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import type { DefinitionInput } from '../../model/task/definition.ts'
-import { exportedTask } from '../../model/task/options/export.ts'
+import { toExportedTask } from '../../model/task/options/export.ts'
 import { DEFAULT_POLICY, type Policy } from '../../model/task/policy.ts'
 import type { CalendarsByName } from '../../model/task/schedule/calendars/calendar.ts'
 import { missingCalendar } from '../../model/task/schedule/calendars/names.ts'
-import { isPast, recurrenceOf } from '../../model/task/schedule/recurrence.ts'
+import { hasScheduleEnded, recurrenceOf } from '../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
-import { TASK_ENDS } from '../../model/task/states.ts'
+import { FINAL_TASK_STATES } from '../../model/task/states.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { awaitedOf } from '../../model/task/when.ts'
-import { ownerIn, type SchedulesFile, type WantedTask } from './schedules-file.ts'
+import { dependencyIdsOf } from '../../model/task/when.ts'
+import { type DeclaredTask, owningFileName, type SchedulesFile } from './schedules-file.ts'
 
 /** `end` cancels the task. `over` means that the task has already reached its `max` or its end time. */
 export type Action = 'add' | 'change' | 'end' | 'unchanged' | 'over'
@@ -33,7 +33,7 @@ export interface PlannedTask {
   readonly error?: string
 }
 
-interface Present {
+interface ExistingState {
   /** The relevant tasks by ID: those with the file's tag, those with an ID in the file, and those named in a `when`. */
   readonly tasks: ReadonlyMap<string, TaskView>
   readonly calendars: CalendarsByName
@@ -42,15 +42,18 @@ interface Present {
 
 type Options = Readonly<Record<string, unknown>>
 
-export function planSchedules(file: SchedulesFile, present: Present, adopts: boolean): PlannedTask[] {
-  const live = new Map([...present.tasks].filter(([, { state }]) => !TASK_ENDS.includes(state)))
+export function planSchedules(file: SchedulesFile, present: ExistingState, adopts: boolean): PlannedTask[] {
+  const live = new Map([...present.tasks].filter(([, { state }]) => !FINAL_TASK_STATES.includes(state)))
   const planned = file.tasks.map((wanted): PlannedTask => {
     const { id } = wanted.definition
     const schedule = wanted.definition.schedule as RecurringSchedule
     const task = live.get(id)
-    if (task === undefined && isPast(recurrenceOf(schedule, id), schedule, present.now))
+    if (task === undefined && hasScheduleEnded(recurrenceOf(schedule, id), schedule, present.now))
       return { id, action: 'over', changes: [] }
-    const changes = changesOf(task === undefined ? {} : optionsOf(task), optionsOf(viewOf(wanted)))
+    const changes = diffOptions(
+      task === undefined ? {} : normalizedOptions(task),
+      normalizedOptions(viewOf(wanted)),
+    )
     if (changes.length === 0) return { id, action: 'unchanged', changes }
     const calendar = missingCalendar(schedule, present.calendars)
     const error =
@@ -60,14 +63,14 @@ export function planSchedules(file: SchedulesFile, present: Present, adopts: boo
     return { id, action: task === undefined ? 'add' : 'change', changes, ...(error && { error }) }
   })
   const ids = new Set(planned.map(({ id }) => id))
-  const ending = [...live.values()].filter(task => !ids.has(task.id) && isOf(file.name, task))
+  const ending = [...live.values()].filter(task => !ids.has(task.id) && belongsToFile(file.name, task))
   return [...planned, ...ending.map(({ id }) => ({ id, action: 'end' as const, changes: [] })).sort(byId)]
 }
 
 /** A warning for each id in a `when` that has no live task once the plan is applied. */
-export function missingAwaited(
+export function missingDependencyWarnings(
   file: SchedulesFile,
-  present: Present,
+  present: ExistingState,
   planned: readonly PlannedTask[],
 ): string[] {
   const actions = new Map(planned.map(({ id, action }) => [id, action]))
@@ -76,11 +79,12 @@ export function missingAwaited(
     if (action === 'end') return 'which will be cancelled because it was removed from the file'
     if (action === 'over') return 'whose schedule has ended'
     const task = present.tasks.get(id)
-    if (action !== undefined || (task !== undefined && !TASK_ENDS.includes(task.state))) return undefined
+    if (action !== undefined || (task !== undefined && !FINAL_TASK_STATES.includes(task.state)))
+      return undefined
     return 'which is neither in the file nor scheduled on the node'
   }
   return file.tasks.flatMap(({ definition: { id, schedule } }) =>
-    (awaitedOf(schedule) ?? []).flatMap(awaited => {
+    (dependencyIdsOf(schedule) ?? []).flatMap(awaited => {
       const problem = problemOf(awaited)
       return problem === undefined
         ? []
@@ -93,14 +97,14 @@ export function missingAwaited(
  * Returns true if the named file owns the task. One-shot backfill tasks inherit the file's tag but do not belong to the
  * file.
  */
-export function isOf(name: string, { schedule, policy, state }: TaskView): boolean {
-  return schedule.kind !== 'at' && ownerIn(policy.tags) === name && !TASK_ENDS.includes(state)
+export function belongsToFile(name: string, { schedule, policy, state }: TaskView): boolean {
+  return schedule.kind !== 'at' && owningFileName(policy.tags) === name && !FINAL_TASK_STATES.includes(state)
 }
 
-function conflictOf(task: TaskView, wanted: WantedTask, name: string, adopts: boolean): string | undefined {
+function conflictOf(task: TaskView, wanted: DeclaredTask, name: string, adopts: boolean): string | undefined {
   const { guarantee, tags } = task.policy
-  if (!adopts && !isOf(name, task)) {
-    const owner = ownerIn(tags)
+  if (!adopts && !belongsToFile(name, task)) {
+    const owner = owningFileName(tags)
     return `A task with this id ${owner === undefined ? 'already exists and belongs to no schedule file' : `belongs to the schedule file named ${owner}`}. Use another id, or take the task over with --adopt.`
   }
   if (guarantee === wanted.options.guarantee) return undefined
@@ -108,7 +112,7 @@ function conflictOf(task: TaskView, wanted: WantedTask, name: string, adopts: bo
 }
 
 /** Builds the view that the node would return for the task, with enough detail to derive its options. */
-function viewOf({ definition, options }: WantedTask): TaskView {
+function viewOf({ definition, options }: DeclaredTask): TaskView {
   const { id, name, schedule, payload, madeAt }: DefinitionInput = definition
   const { tenant: _, ...policy } = JSON.parse(definition.policyText) as Policy & { tenant?: string }
   return {
@@ -123,8 +127,8 @@ function viewOf({ definition, options }: WantedTask): TaskView {
  * Returns normalized options, so that '1h' equals '60m'. Runs, pauses and skips are omitted, because an apply preserves
  * them.
  */
-function optionsOf(task: TaskView): Options {
-  const { id: _, occurrences: _fired, paused: _paused, ...options } = exportedTask(task)
+function normalizedOptions(task: TaskView): Options {
+  const { id: _, occurrences: _fired, paused: _paused, ...options } = toExportedTask(task)
   const { guarantee, precision } = options
   return JSON.parse(
     JSON.stringify({
@@ -135,7 +139,7 @@ function optionsOf(task: TaskView): Options {
   ) as Options
 }
 
-function changesOf(before: Options, after: Options): Change[] {
+function diffOptions(before: Options, after: Options): Change[] {
   return Object.keys({ ...after, ...before })
     .filter(option => !isDeepStrictEqual(before[option], after[option]))
     .map(option => ({ option, from: before[option], to: after[option] }))

@@ -11,13 +11,13 @@ import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { defineTask } from '../../model/task/options/validate.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
-import { wrongUse } from '../arguments.ts'
+import { usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { bareDefaults } from '../task-plans.ts'
 import { loadModule } from '../up/handlers-file.ts'
 import { strictYamlDocuments } from '../yaml.ts'
 
-export interface WantedTask {
+export interface DeclaredTask {
   /** The options that are sent to the node. */
   readonly options: TaskOptions
   readonly definition: DefinitionInput
@@ -25,10 +25,10 @@ export interface WantedTask {
 
 export interface SchedulesFile {
   readonly name: string
-  readonly tasks: readonly WantedTask[]
+  readonly tasks: readonly DeclaredTask[]
 }
 
-const WHAT = 'the schedule file'
+const FILE_DESCRIPTION = 'the schedule file'
 const TAG_PREFIX = 'schedules:'
 
 export function tagOf(name: string): string {
@@ -36,7 +36,7 @@ export function tagOf(name: string): string {
 }
 
 /** Returns the name of the schedule file that owns a task with these tags. */
-export function ownerIn(tags: readonly string[]): string | undefined {
+export function owningFileName(tags: readonly string[]): string | undefined {
   return tags.find(tag => tag.startsWith(TAG_PREFIX))?.slice(TAG_PREFIX.length)
 }
 
@@ -44,29 +44,29 @@ export function ownerIn(tags: readonly string[]): string | undefined {
 export async function readSchedules(context: CommandContext, path: string): Promise<SchedulesFile> {
   const content = await contentOf(context, path)
   try {
-    return schedulesOf(content, context.now)
+    return parseSchedules(content, context.now)
   } catch (error) {
-    throw isCarillonError(error) ? wrongUse(`${path}: ${error.message}`) : error
+    throw isCarillonError(error) ? usageError(`${path}: ${error.message}`) : error
   }
 }
 
 async function contentOf(context: CommandContext, path: string): Promise<unknown> {
   if (/\.[cm]?[jt]s$/.test(path)) {
-    const { name, tasks, default: main } = await loadModule(path, WHAT)
+    const { name, tasks, default: main } = await loadModule(path, FILE_DESCRIPTION)
     return tasks === undefined && main !== undefined ? main : { name, tasks }
   }
   const documents = await strictYamlDocuments(
-    await context.read(path, WHAT),
+    await context.read(path, FILE_DESCRIPTION),
     path,
     keys => keys[0] === 'tasks' && (keys.includes('payload') || keys.includes('command')),
   )
-  if (documents.length === 0) throw wrongUse(`${path} is empty. Expected an object with name and tasks.`)
+  if (documents.length === 0) throw usageError(`${path} is empty. Expected an object with name and tasks.`)
   if (documents.length > 1)
-    throw wrongUse(`${path} has ${documents.length} documents. Expected a single YAML document.`)
+    throw usageError(`${path} has ${documents.length} documents. Expected a single YAML document.`)
   return documents[0]
 }
 
-function schedulesOf(content: unknown, now: number): SchedulesFile {
+function parseSchedules(content: unknown, now: number): SchedulesFile {
   if (!isObject(content)) throw invalid('The content', content, 'an object with name and tasks')
   const { name, tasks, ...others } = content as Record<string, unknown>
   // As in Compose files, keys that begin with `x-` hold anchors for shared defaults.
@@ -86,7 +86,7 @@ function schedulesOf(content: unknown, now: number): SchedulesFile {
   if (!Array.isArray(tasks)) throw invalid('tasks', tasks, 'a list of tasks, or [] for none')
   const ids = new Set<string>()
   const wanted = tasks.map((given, i) => {
-    const task = wantedOf(given, `tasks[${i}]`, name, now)
+    const task = parseDeclaredTask(given, `tasks[${i}]`, name, now)
     const { id } = task.definition
     if (ids.has(id)) throw invalid(`tasks[${i}].id`, id, 'an id that is unique in the file')
     ids.add(id)
@@ -95,7 +95,7 @@ function schedulesOf(content: unknown, now: number): SchedulesFile {
   return { name, tasks: wanted }
 }
 
-function wantedOf(given: unknown, at: string, name: string, now: number): WantedTask {
+function parseDeclaredTask(given: unknown, at: string, name: string, now: number): DeclaredTask {
   const defaults = bareDefaults(now)
   const task = given as TaskOptions
   const { schedule } = defineTask(task, defaults, at)
@@ -107,7 +107,7 @@ function wantedOf(given: unknown, at: string, name: string, now: number): Wanted
       task.id,
       'a task with every, cron, rrule or when. A one-shot task would run again on every apply',
     )
-  if (ownerIn(task.tags ?? []) !== undefined)
+  if (owningFileName(task.tags ?? []) !== undefined)
     throw invalid(`${at}.tags`, task.tags, `tags that do not begin with the reserved prefix '${TAG_PREFIX}'`)
   const options = {
     ...task,

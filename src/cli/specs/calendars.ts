@@ -1,7 +1,7 @@
 /** Specs of the commands that manage skips and calendars. */
 
 import type { CommandSpec } from './command.ts'
-import { NODE, TASK, TZ } from './options.ts'
+import { CONNECTION_OPTIONS, TASK, TZ } from './options.ts'
 
 const NAME = { name: 'name', text: 'name of the calendar' }
 
@@ -28,7 +28,7 @@ Skips survive deploys and appear in \`carillon ls\`. For holidays, use
     options: [
       { flags: '--undo', text: "cancel the skip, or all of the task's skips if no time is given" },
       { ...TZ, text: "time zone of the date or time (default: the task's zone)" },
-      ...NODE,
+      ...CONNECTION_OPTIONS,
     ],
     examples: [
       'carillon skip nightly',
@@ -84,7 +84,7 @@ alerts warn you when a calendar's last date is less than 60 days away.`,
         many: true,
       },
       { ...TZ, text: "time zone of the dates and hours (default: each task's zone)" },
-      ...NODE,
+      ...CONNECTION_OPTIONS,
     ],
     examples: [
       'carillon calendar set france --file holidays.ics',
@@ -99,7 +99,7 @@ alerts warn you when a calendar's last date is less than 60 days away.`,
     also: ['calendar list'],
     summary: 'list calendars and their last dates',
     words: [],
-    options: NODE,
+    options: CONNECTION_OPTIONS,
     examples: ['carillon calendar ls'],
     load: async () => (await import('../commands/calendars.ts')).listCalendars,
   },
@@ -110,7 +110,7 @@ alerts warn you when a calendar's last date is less than 60 days away.`,
     details: `To copy a calendar, pass the --json output to
 \`carillon calendar set NAME --file\`.`,
     words: [NAME],
-    options: NODE,
+    options: CONNECTION_OPTIONS,
     examples: ['carillon calendar show france'],
     load: async () => (await import('../commands/calendars.ts')).showCalendar,
   },
@@ -119,7 +119,7 @@ alerts warn you when a calendar's last date is less than 60 days away.`,
     also: ['calendar rm', 'calendar delete'],
     summary: 'remove a calendar that no task uses',
     words: [NAME],
-    options: NODE,
+    options: CONNECTION_OPTIONS,
     examples: ['carillon calendar remove france'],
     load: async () => (await import('../commands/calendars.ts')).removeCalendar,
   },

@@ -8,7 +8,7 @@ import { UP_COMMANDS } from './up.ts'
  * The `up` flags that a service does not accept. A service has its own data directory and runs indefinitely, and its
  * unit file must not contain passwords.
  */
-const NOT_OF_SERVICES = ['--data', '--store', '--memory', '--slots', '--repair', '--for', '--json']
+const NON_SERVICE_FLAGS = ['--data', '--store', '--memory', '--slots', '--repair', '--for', '--json']
 
 export const DEPLOY_COMMANDS: readonly CommandSpec[] = [
   {
@@ -66,7 +66,7 @@ commands to do so.`,
       { flags: '--print', text: 'print the unit instead of writing it' },
       { flags: '--force', text: 'overwrite an existing unit file' },
       ...UP_COMMANDS.flatMap(({ name, options }) => (name === 'up' ? options : [])).filter(
-        option => !NOT_OF_SERVICES.includes(longFlag(option)),
+        option => !NON_SERVICE_FLAGS.includes(longFlag(option)),
       ),
     ],
     examples: [

@@ -3,7 +3,7 @@
 import type { OptionSpec } from '../flags.ts'
 import type { Importer } from '../imports/reading.ts'
 import type { Action, CommandSpec } from './command.ts'
-import { NODE, TZ } from './options.ts'
+import { CONNECTION_OPTIONS, TZ } from './options.ts'
 
 const SHARED: readonly OptionSpec[] = [
   { flags: '--dry-run', text: 'show the planned tasks and any unsupported settings without importing' },
@@ -16,7 +16,7 @@ const SHARED: readonly OptionSpec[] = [
     text: "prefix for task IDs, also used in the tag import:NAME (default: the source's name)",
   },
   { flags: '--strict', text: 'import nothing and exit with code 1 if any setting cannot be converted' },
-  ...NODE,
+  ...CONNECTION_OPTIONS,
 ]
 const MACHINE_TZ: OptionSpec = {
   ...TZ,

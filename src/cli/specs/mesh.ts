@@ -1,7 +1,7 @@
 /** Specs of the commands that operate a mesh and its members. */
 
 import type { CommandSpec } from './command.ts'
-import { NODE, TASK, withDeprecatedAlias } from './options.ts'
+import { CONNECTION_OPTIONS, TASK, withDeprecatedAlias } from './options.ts'
 
 export const MESH_COMMANDS: readonly CommandSpec[] = [
   {
@@ -24,7 +24,7 @@ node does not respond, the other nodes stay frozen and the exit code is 1.`,
         text: 'reason to show in status, explain and the dashboard',
       }),
       { flags: '--detach', text: 'return without waiting for in-flight runs' },
-      ...NODE,
+      ...CONNECTION_OPTIONS,
     ],
     examples: [
       "carillon freeze --for 1h --reason 'database migration'",
@@ -37,7 +37,7 @@ node does not respond, the other nodes stay frozen and the exit code is 1.`,
     also: ['unfreeze'],
     summary: 'end a freeze, so that runs can start again',
     words: [],
-    options: NODE,
+    options: CONNECTION_OPTIONS,
     examples: ['carillon thaw'],
     load: async () => (await import('../commands/freeze.ts')).thaw,
   },
@@ -46,7 +46,7 @@ node does not respond, the other nodes stay frozen and the exit code is 1.`,
     also: ['nodes'],
     summary: 'list the nodes of the mesh and their states',
     words: [],
-    options: NODE,
+    options: CONNECTION_OPTIONS,
     examples: ['carillon peers', 'carillon peers --json'],
     load: async () => (await import('../commands/mesh.ts')).peers,
   },
@@ -56,7 +56,10 @@ node does not respond, the other nodes stay frozen and the exit code is 1.`,
     details: `Pass the token to \`carillon up --join\` on the new node. Keep the token
 private, because the node that uses it receives the mesh secret.`,
     words: [],
-    options: [{ flags: '--ttl <duration>', text: 'how long the token is valid (default: 10m)' }, ...NODE],
+    options: [
+      { flags: '--ttl <duration>', text: 'how long the token is valid (default: 10m)' },
+      ...CONNECTION_OPTIONS,
+    ],
     examples: ['carillon token', 'carillon token --ttl 1h'],
     load: async () => (await import('../commands/mesh.ts')).token,
   },
@@ -67,7 +70,7 @@ private, because the node that uses it receives the mesh secret.`,
 its tasks, and replicas, which store them. Pass a task ID to see the owner and
 replicas of that task.`,
     words: [{ ...TASK, optional: true }],
-    options: NODE,
+    options: CONNECTION_OPTIONS,
     examples: ['carillon ring', 'carillon ring nightly', 'carillon ring --json'],
     load: async () => (await import('../commands/mesh.ts')).ring,
   },
@@ -83,7 +86,7 @@ node that you start again joins as a new member.`,
     words: [],
     options: [
       { flags: '--timeout <duration>', text: 'stop waiting after this long (default: no limit)' },
-      ...NODE,
+      ...CONNECTION_OPTIONS,
     ],
     examples: ['carillon drain', 'carillon drain --timeout 10m --data /var/lib/carillon'],
     load: async () => (await import('../commands/mesh.ts')).drain,
@@ -101,7 +104,7 @@ members of that node.
 If a removed member returns, it is notified of its removal. After another
 restart, it joins as a new member with its data.`,
     words: [{ name: 'id', text: 'node ID or member (store) ID' }],
-    options: NODE,
+    options: CONNECTION_OPTIONS,
     examples: ['carillon forget Qk3vXz8T', 'carillon forget 5f0c2a9b'],
     load: async () => (await import('../commands/mesh.ts')).forget,
   },
@@ -117,7 +120,7 @@ data. Runs that only the lost nodes had recorded may run again.`,
     words: [],
     options: [
       { flags: '--i-accept-duplicates', text: 'confirm that some runs may be repeated (required)' },
-      ...NODE,
+      ...CONNECTION_OPTIONS,
     ],
     examples: ['carillon recover --i-accept-duplicates'],
     load: async () => (await import('../commands/mesh.ts')).recover,

@@ -41,7 +41,7 @@ export const DATA: OptionSpec = {
   completion: 'directory',
 }
 /** The flags that select the node to connect to, plus `--json`. */
-export const NODE: readonly OptionSpec[] = [
+export const CONNECTION_OPTIONS: readonly OptionSpec[] = [
   {
     flags: '--join <address>',
     text: 'connect directly to the mesh: pass a join token, or set CARILLON_SECRET and pass HOST:PORT, local or mdns',

@@ -1,7 +1,7 @@
 /** Specs of the commands that work with schedule files. */
 
 import type { CommandSpec } from './command.ts'
-import { NODE, withDeprecatedAlias } from './options.ts'
+import { CONNECTION_OPTIONS, withDeprecatedAlias } from './options.ts'
 
 const FILE = {
   name: 'file',
@@ -21,7 +21,11 @@ export const SCHEDULES_COMMANDS: readonly CommandSpec[] = [
 an \`id\`. A TypeScript or JavaScript file is executed to obtain them. The exit
 code is 1 if the file cannot be applied.`,
     words: [FILE],
-    options: [{ flags: '--check', text: 'also exit with code 1 if anything would change' }, ADOPT, ...NODE],
+    options: [
+      { flags: '--check', text: 'also exit with code 1 if anything would change' },
+      ADOPT,
+      ...CONNECTION_OPTIONS,
+    ],
     examples: ['carillon plan schedules.yaml', 'carillon plan schedules.ts --check'],
     load: async () => (await import('../schedules/apply.ts')).plan,
   },
@@ -39,7 +43,7 @@ nothing is changed.`,
         flags: '--force',
         text: "apply even if more than half of the file's tasks would be cancelled",
       }),
-      ...NODE,
+      ...CONNECTION_OPTIONS,
     ],
     examples: ['carillon apply schedules.yaml'],
     load: async () => (await import('../schedules/apply.ts')).apply,

@@ -10,18 +10,25 @@ import type { Node } from '../../api/types.ts'
 import { printable } from '../../lib/text.ts'
 import { commandOf } from '../../model/task/task-label.ts'
 import type { TaskView } from '../../model/task/views.ts'
-import { wrongUse } from '../arguments.ts'
-import { type CommandContext, faultOf, shellWord } from '../context.ts'
-import { carryOut, folderChange, movedLines, ownTarget, planFor, summary } from '../crontab/import.ts'
+import { usageError } from '../arguments.ts'
+import { type CommandContext, shellQuote, toCliFailure } from '../context.ts'
+import {
+  executeImport,
+  localImportTarget,
+  movedLines,
+  planCrontabImport,
+  summary,
+  workingDirectoryWarning,
+} from '../crontab/import.ts'
 import { importName, importTag } from '../crontab/import-plan.ts'
 import {
   type CrontabChoices,
   CrontabDamaged,
   crontabName,
-  type ReadCrontab,
+  type LoadedCrontab,
   readCrontab,
 } from '../crontab/read-crontab.ts'
-import { lengthText, relativeText, wallText } from '../texts.ts'
+import { formatDuration, relativeText, wallText } from '../texts.ts'
 import type { UpReport } from './up-report.ts'
 
 const NEXT_SHOWN_MAX = 20
@@ -42,11 +49,11 @@ export interface StartCrontab {
   readonly file: string
   readonly name: string
   /** The parsed crontab, or the error that prevented reading it. */
-  readonly read: ReadCrontab | CrontabDamaged
+  readonly read: LoadedCrontab | CrontabDamaged
 }
 
 /** Rejects for an unreadable file, unless the node may have stored tasks from that file. */
-export async function crontabsAtStart(
+export async function readCrontabsAtStart(
   context: CommandContext,
   paths: readonly string[],
   choices: CrontabChoices,
@@ -58,7 +65,7 @@ export async function crontabsAtStart(
     const name = crontabName(file, choices)
     const same = found.find(each => each.name === name)
     if (same !== undefined)
-      throw wrongUse(
+      throw usageError(
         `The crontabs ${same.file} and ${file} have the same file name, so their task IDs would collide. Rename one file, or merge them.`,
       )
     const read = await readCrontab(context, file, choices).catch((error: unknown) => {
@@ -74,30 +81,30 @@ export async function crontabsAtStart(
  * Applies the crontabs at startup, and returns the entries to run and display. Rejects if a file is unreadable and the
  * node has no tasks from it.
  */
-export async function takeAtStart(
+export async function applyCrontabsAtStart(
   context: CommandContext,
   node: Node,
   crontabs: readonly StartCrontab[],
   settings: CrontabSettings,
-): Promise<readonly ReadCrontab[]> {
-  const taken: ReadCrontab[] = []
+): Promise<readonly LoadedCrontab[]> {
+  const applied: LoadedCrontab[] = []
   for (const { file, name, read } of crontabs) {
     if (!(read instanceof CrontabDamaged)) {
-      const isTaken = await take(context, node, read, settings)
-      const reboots = read.reboots.filter(({ line }) => isTaken || line !== read.openLine)
-      taken.push(isTaken ? read : { ...read, lines: [], reboots })
+      const isApplied = await applyCrontab(context, node, read, settings)
+      const reboots = read.reboots.filter(({ line }) => isApplied || line !== read.openLine)
+      applied.push(isApplied ? read : { ...read, lines: [], reboots })
       continue
     }
     const kept: TaskView[] = []
     for await (const task of node.tasks({ tag: importTag(name) })) kept.push(task)
     if (kept.length === 0) throw read
-    hold(file, read.message, kept, `carillon cancel --all --tag ${importTag(name)}`, settings)
+    keepExistingTasks(file, read.message, kept, `carillon cancel --all --tag ${importTag(name)}`, settings)
   }
-  return taken
+  return applied
 }
 
 /** Lets the tasks of a damaged crontab keep running, and logs how to force the change. */
-function hold(
+function keepExistingTasks(
   file: string,
   why: string,
   tasks: readonly TaskView[],
@@ -110,46 +117,52 @@ function hold(
     commands.map(({ command }) => command),
   )
   report.name(commands)
-  const place = dataDir === undefined || dataDir === DATA_DIR ? '' : ` --data ${shellWord(dataDir)}`
+  const place = dataDir === undefined || dataDir === DATA_DIR ? '' : ` --data ${shellQuote(dataDir)}`
   report.warn(
     `The tasks from ${file} were not updated. To apply the change anyway, run \`${command}${place}\`. Cause: ${why}`,
   )
-  report.data('crontab', { file, held: why, kept: tasks.map(({ id }) => id) })
+  report.printJson('crontab', { file, held: why, kept: tasks.map(({ id }) => id) })
 }
 
 /** Returns false if the file looks damaged, in which case its tasks stay unchanged. */
-async function take(
+async function applyCrontab(
   context: CommandContext,
   node: Node,
-  crontab: ReadCrontab,
+  crontab: LoadedCrontab,
   settings: CrontabSettings,
 ): Promise<boolean> {
   const { report, allowed } = settings
-  const target = ownTarget(node)
-  const plan = await planFor(target, crontab, context.now)
+  const target = localImportTarget(node)
+  const plan = await planCrontabImport(target, crontab, context.now)
   const { file, refused, warnings } = crontab
   if (plan.doubt !== undefined) {
-    hold(file, plan.doubt.why, plan.existing, commandFor(crontab, settings.crontabChoices), settings)
+    keepExistingTasks(
+      file,
+      plan.doubt.why,
+      plan.existing,
+      forceImportCommand(crontab, settings.crontabChoices),
+      settings,
+    )
     return false
   }
   // The tasks of invalid lines are retained, so their commands must stay allowed.
   allow(allowed, [...crontab.commands, ...plan.held.map(({ command }) => command)])
   report.name([...plan.lines, ...plan.held, ...crontab.reboots])
-  const done = await carryOut(target, plan, { prune: true })
+  const done = await executeImport(target, plan, { prune: true })
   for (const { line, reason } of refused)
-    report.say(context.paint('yellow', `  ${file}:${line} is not taken: ${printable(reason)}`))
-  for (const { line, reason } of warnings) report.chat(`  ${file}:${line} ${printable(reason)}`)
-  const place = folderChange(plan)
-  if (place !== undefined) report.say(`  ${file}: ${place}`)
+    report.print(context.paint('yellow', `  ${file}:${line} is not taken: ${printable(reason)}`))
+  for (const { line, reason } of warnings) report.printUnlessQuiet(`  ${file}:${line} ${printable(reason)}`)
+  const place = workingDirectoryWarning(plan)
+  if (place !== undefined) report.print(`  ${file}: ${place}`)
   const moved = movedLines(plan)
-  for (const { line, reason } of moved) report.say(`  ${file}:${line} ${printable(reason)}`)
+  for (const { line, reason } of moved) report.print(`  ${file}:${line} ${printable(reason)}`)
   for (const { line, id } of plan.lines) {
     const why = done.failed.get(id)
     if (why !== undefined)
-      report.say(context.paint('yellow', `  ${file}:${line} is not taken: ${printable(why)}`))
+      report.print(context.paint('yellow', `  ${file}:${line} is not taken: ${printable(why)}`))
   }
-  report.chat(`  ${file}: ${summary(plan, done, refused.length, false)}`)
-  report.data('crontab', {
+  report.printUnlessQuiet(`  ${file}: ${summary(plan, done, refused.length, false)}`)
+  report.printJson('crontab', {
     file,
     notTaken: refused.map(({ line, reason }) => ({ line, reason })),
     warnings: warnings.map(({ line, reason }) => ({ line, reason })),
@@ -162,13 +175,13 @@ async function take(
 }
 
 /** Returns the command that imports the file despite the suspected damage. */
-function commandFor({ file, name }: ReadCrontab, { tz, form }: CrontabChoices): string {
+function forceImportCommand({ file, name }: LoadedCrontab, { tz, form }: CrontabChoices): string {
   const flags = [
     ...(name === importName(file) ? [] : ['--name', name]),
     ...(tz === undefined ? [] : ['--tz', tz]),
     ...(form === undefined ? [] : ['--form', form]),
   ]
-  return ['carillon import crontab', shellWord(file), '--prune --force', ...flags].join(' ')
+  return ['carillon import crontab', shellQuote(file), '--prune --force', ...flags].join(' ')
 }
 
 /** The node holds a reference to this array, so additions take effect immediately. */
@@ -178,31 +191,35 @@ function allow(allowed: string[] | undefined, commands: readonly string[]): void
 }
 
 /** Runs the `@reboot` lines. Their IDs are stable, so a run left over from an interrupted start is not duplicated. */
-export async function runReboots(node: Node, crontab: ReadCrontab): Promise<void> {
+export async function runReboots(node: Node, crontab: LoadedCrontab): Promise<void> {
   for (const { id, idAsWritten, payload } of crontab.reboots) {
     // Reuse the old ID format if an earlier version left a task for this line.
-    const isLeft = idAsWritten !== id && (await node.task(idAsWritten)) !== null
-    const task = { id: isLeft ? idAsWritten : id, name: 'command', payload, retry: false } as const
+    const hasLegacyTask = idAsWritten !== id && (await node.task(idAsWritten)) !== null
+    const task = { id: hasLegacyTask ? idAsWritten : id, name: 'command', payload, retry: false } as const
     await node.schedule(crontab.label === undefined ? task : { ...task, label: crontab.label })
   }
 }
 
-export function tellNext(context: CommandContext, crontabs: readonly ReadCrontab[], report: UpReport): void {
+export function printUpcoming(
+  context: CommandContext,
+  crontabs: readonly LoadedCrontab[],
+  report: UpReport,
+): void {
   const { now, zone } = context
   for (const { file, lines } of crontabs) {
     const next = lines.flatMap(({ nextAt, schedule, command }) =>
       nextAt === null ? [] : [{ at: nextAt, tz: schedule.kind === 'cron' ? schedule.tz : zone, command }],
     )
     if (next.length === 0) continue
-    report.chat(`\n  next from ${file}:`)
+    report.printUnlessQuiet(`\n  next from ${file}:`)
     next.sort((a, b) => a.at - b.at)
     for (const { at, tz, command } of next.slice(0, NEXT_SHOWN_MAX)) {
       const there = tz === zone ? '' : `(${wallText(at, tz).slice(11, 16)} ${tz}) `
-      report.chat(
+      report.printUnlessQuiet(
         `    ${wallText(at, zone).slice(0, 16)}  ${relativeText(at, now).padEnd(10)}  ${there}${printable(command.slice(0, 60))}`,
       )
     }
-    if (next.length > NEXT_SHOWN_MAX) report.chat(`    and ${next.length - NEXT_SHOWN_MAX} more`)
+    if (next.length > NEXT_SHOWN_MAX) report.printUnlessQuiet(`    and ${next.length - NEXT_SHOWN_MAX} more`)
   }
 }
 
@@ -214,23 +231,23 @@ export function watchHangUps(
   end: () => void,
 ): { stop(): void } {
   const { report, crontabPaths, crontabChoices } = settings
-  const isEnd = hangUpEnds(crontabPaths.length > 0, context.world.env)
-  let turn = Promise.resolve()
+  const shouldStop = createHangUpCheck(crontabPaths.length > 0, context.world.env)
+  let reloading = Promise.resolve()
   const reread = async (): Promise<void> => {
     const began = performance.now()
     for (const path of crontabPaths) {
       try {
         const crontab = await readCrontab(context, path, crontabChoices)
-        await take(context, node, crontab, settings)
+        await applyCrontab(context, node, crontab, settings)
       } catch (error) {
-        report.warn(`The tasks from ${path} were not updated: ${faultOf(error).message}`)
+        report.warn(`The tasks from ${path} were not updated: ${toCliFailure(error).message}`)
       }
     }
-    report.chat(`  crontabs reloaded in ${lengthText(performance.now() - began)}`)
+    report.printUnlessQuiet(`  crontabs reloaded in ${formatDuration(performance.now() - began)}`)
   }
   const onHangUp = (): void => {
-    if (isEnd()) end()
-    else turn = turn.then(reread)
+    if (shouldStop()) end()
+    else reloading = reloading.then(reread)
   }
   process.on('SIGHUP', onHangUp)
   return { stop: () => void process.off('SIGHUP', onHangUp) }
@@ -240,7 +257,7 @@ export function watchHangUps(
  * SIGHUP means either that the terminal was closed or that the crontabs should be reloaded. Call this at startup. On
  * each SIGHUP, the returned function reports whether the node should stop.
  */
-export function hangUpEnds(
+export function createHangUpCheck(
   hasCrontabs: boolean,
   env: Readonly<Record<string, string | undefined>>,
   hasTerminal = canOpenTerminal,

@@ -8,11 +8,16 @@ import { readFile, stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { handlerAt } from '../../api/handlers/handler-at.ts'
-import { moduleFailure, noTypes, type Runtime, THIS_NODE } from '../../api/handlers/handler-file.ts'
+import {
+  CURRENT_RUNTIME,
+  describeImportError,
+  type Runtime,
+  typeScriptUnsupportedMessage,
+} from '../../api/handlers/handler-file.ts'
 import type { HandlerAtOptions } from '../../api/handlers/place-options.ts'
 import { textOfBytes } from '../../lib/text.ts'
-import { CliError, wrongUse } from '../arguments.ts'
-import { unreadable } from '../context.ts'
+import { CliError, usageError } from '../arguments.ts'
+import { unreadableFileError } from '../context.ts'
 
 type HandlerFunction = (run: never) => unknown
 
@@ -27,11 +32,11 @@ interface LoadParts extends Runtime {
 
 export const SYSTEM_LOAD: LoadParts = {
   load: url => import(url) as Promise<Record<string, unknown>>,
-  ...THIS_NODE,
+  ...CURRENT_RUNTIME,
 }
 
 export async function loadHandlers(path: string, parts: LoadParts = SYSTEM_LOAD): Promise<HandlersFile> {
-  return contentOf(await loadModule(path, 'the handlers file', parts), path)
+  return collectExports(await loadModule(path, 'the handlers file', parts), path)
 }
 
 /** Imports a user's module. `what` names the module in error messages. */
@@ -41,24 +46,25 @@ export async function loadModule(
   parts: LoadParts = SYSTEM_LOAD,
 ): Promise<Record<string, unknown>> {
   const full = resolve(path)
-  const found = await stat(full).catch(error => Promise.reject(unreadable(error, path, what)))
-  if (found.isDirectory()) throw wrongUse(`Cannot load ${what} ${path}: it is a directory. Pass a file.`)
-  if (/\.[cm]?ts$/.test(path) && !parts.stripsTypes) throw wrongUse(noTypes(path, parts.nodeVersion))
-  const bytes = await readFile(full).catch(error => Promise.reject(unreadable(error, path, what)))
+  const found = await stat(full).catch(error => Promise.reject(unreadableFileError(error, path, what)))
+  if (found.isDirectory()) throw usageError(`Cannot load ${what} ${path}: it is a directory. Pass a file.`)
+  if (/\.[cm]?ts$/.test(path) && !parts.stripsTypes)
+    throw usageError(typeScriptUnsupportedMessage(path, parts.nodeVersion))
+  const bytes = await readFile(full).catch(error => Promise.reject(unreadableFileError(error, path, what)))
   // Validate the encoding first, because Node.js would silently replace invalid bytes, even inside a task's strings.
   textOfBytes(bytes, `${what} ${path}`)
   try {
-    return await loaded(parts.load(pathToFileURL(full).href), path)
+    return await rejectIfStalled(parts.load(pathToFileURL(full).href), path)
   } catch (error) {
     throw loadError(error, { path, full, what }, parts)
   }
 }
 
 /** Rejects if a top-level await can never resolve. Node.js would otherwise exit without an explanation. */
-async function loaded<T>(loading: Promise<T>, path: string): Promise<T> {
+async function rejectIfStalled<T>(loading: Promise<T>, path: string): Promise<T> {
   let onIdle = (): void => undefined
   const idle = new Promise<never>((_, reject) => {
-    onIdle = () => reject(wrongUse(`Cannot load ${path}: a top-level await in the module never resolves.`))
+    onIdle = () => reject(usageError(`Cannot load ${path}: a top-level await in the module never resolves.`))
   })
   process.once('beforeExit', onIdle)
   try {
@@ -68,45 +74,45 @@ async function loaded<T>(loading: Promise<T>, path: string): Promise<T> {
   }
 }
 
-function contentOf(module: Record<string, unknown>, path: string): HandlersFile {
+function collectExports(module: Record<string, unknown>, path: string): HandlersFile {
   const { tasks = [], handlers, default: main, ...named } = module
   if (!Array.isArray(tasks))
-    throw wrongUse(`The \`tasks\` export of ${path} must be an array of task options.`)
+    throw usageError(`The \`tasks\` export of ${path} must be an array of task options.`)
   const found: Record<string, HandlerFunction> = {}
   for (const source of [named, main, handlers]) {
     if (typeof source !== 'object' || source === null) continue
     for (const [name, value] of Object.entries(source)) {
       // If the file exports a handlers object, ignore the named exports. They are helpers, or the same handlers under
       // other names.
-      if (source === named && (isRecord(main) || isRecord(handlers))) break
-      const handler = handlerIn(value)
+      if (source === named && (containsHandlers(main) || containsHandlers(handlers))) break
+      const handler = toHandler(value)
       if (handler !== undefined && name !== 'module.exports') found[name] = handler
     }
   }
   if (Object.keys(found).length > 0 || tasks.length > 0) return { handlers: found, tasks }
   if (typeof main === 'function')
-    throw wrongUse(
+    throw usageError(
       `The default export of ${path} is a function, so the handler has no name. Use \`export function name(run) {}\` or \`export default { 'name': run => {} }\`.`,
     )
-  throw wrongUse(
+  throw usageError(
     `${path} exports no handlers. Use \`export function name(run) {}\` or \`export default { 'name': run => {} }\`.`,
   )
 }
 
-function isRecord(value: unknown): boolean {
+function containsHandlers(value: unknown): boolean {
   return (
     typeof value === 'object' &&
     value !== null &&
-    Object.values(value).some(each => handlerIn(each) !== undefined)
+    Object.values(value).some(each => toHandler(each) !== undefined)
   )
 }
 
 /** Accepts a function or `{ at, run }`, the equivalent of `handlerAt()` for files that cannot import this package. */
-function handlerIn(value: unknown): HandlerFunction | undefined {
+function toHandler(value: unknown): HandlerFunction | undefined {
   if (typeof value === 'function') return value as HandlerFunction
   const { at, ...options } = (value ?? {}) as { readonly at?: unknown } & HandlerAtOptions
-  const isPlace = at instanceof URL || (typeof at === 'string' && options.run === 'container')
-  return isPlace ? handlerAt(at as URL, options) : undefined
+  const isLocation = at instanceof URL || (typeof at === 'string' && options.run === 'container')
+  return isLocation ? handlerAt(at as URL, options) : undefined
 }
 
 function loadError(
@@ -116,6 +122,6 @@ function loadError(
 ): CliError {
   if (error instanceof CliError) return error
   const { code } = (error ?? {}) as NodeJS.ErrnoException
-  if (code === 'EACCES' || code === 'EPERM') return unreadable(error, path, what)
-  return wrongUse(moduleFailure(error, { path, full, ...parts }))
+  if (code === 'EACCES' || code === 'EPERM') return unreadableFileError(error, path, what)
+  return usageError(describeImportError(error, { path, full, ...parts }))
 }

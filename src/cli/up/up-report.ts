@@ -1,15 +1,15 @@
 /** The output of `carillon up`: one line per run or event, as text or JSON. */
 
-import { OWNER } from '../../api/contracts/access.ts'
+import { TOKEN_CALLER_NAME } from '../../api/contracts/access.ts'
 import { redact, redactField } from '../../lib/redact.ts'
 import { nodeText, printable } from '../../lib/text.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { EngineEvent } from '../../model/wire/calls.ts'
-import { counted } from '../arguments.ts'
-import { type CommandContext, faultOf } from '../context.ts'
+import { pluralize } from '../arguments.ts'
+import { type CommandContext, toCliFailure } from '../context.ts'
 import { outcomeText, paintState } from '../progress.ts'
-import { cut } from '../table.ts'
-import { lengthText, timeText, wallText } from '../texts.ts'
+import { truncate } from '../table.ts'
+import { formatDuration, timeText, wallText } from '../texts.ts'
 import type { UpLog } from './up-log.ts'
 
 const COMMAND_WIDTH_MAX = 40
@@ -30,7 +30,7 @@ export class UpReport {
   readonly #context: CommandContext
   readonly #options: ReportOptions
   /** Event lines that are buffered until the startup banner has been printed. */
-  #waiting: string[] | undefined = []
+  #buffered: string[] | undefined = []
   /** The crontab command of each task ID. Run events do not include the command. */
   readonly #commands = new Map<string, string>()
 
@@ -45,19 +45,19 @@ export class UpReport {
   }
 
   /** Prints a line immediately, unless the output is JSON. */
-  say(line: string): void {
-    if (!this.#context.json && this.#options.log === undefined) this.#print(line)
+  print(line: string): void {
+    if (!this.#context.json && this.#options.log === undefined) this.#write(line)
   }
 
-  chat(line: string): void {
-    if (!this.#options.quiet) this.say(line)
+  printUnlessQuiet(line: string): void {
+    if (!this.#options.quiet) this.print(line)
   }
 
   /** Prints a structured event if the output is JSON. */
-  data(type: string, fields: object): void {
+  printJson(type: string, fields: object): void {
     const { log } = this.#options
     if (log !== undefined) log.data(type, fields)
-    else if (this.#context.json) this.#print(JSON.stringify({ at: this.#context.now, type, ...fields }))
+    else if (this.#context.json) this.#write(JSON.stringify({ at: this.#context.now, type, ...fields }))
   }
 
   /** Reports a problem that is not an engine event. */
@@ -71,16 +71,16 @@ export class UpReport {
   fail(error: unknown): number {
     const { log } = this.#options
     if (log === undefined) return this.#context.fail(error)
-    const { code, message, exit } = faultOf(error)
+    const { code, message, exit } = toCliFailure(error)
     log.fatal(code, message)
     return exit
   }
 
   /** Prints the buffered lines and stops buffering. */
-  release(): void {
-    const held = this.#waiting ?? []
-    this.#waiting = undefined
-    for (const line of held) this.#print(line)
+  flush(): void {
+    const held = this.#buffered ?? []
+    this.#buffered = undefined
+    for (const line of held) this.#write(line)
   }
 
   event(given: EngineEvent): void {
@@ -90,21 +90,22 @@ export class UpReport {
     const { log } = this.#options
     const text = this.#textOf(event)
     if (log !== undefined) return log.event(event, text ?? type)
-    if (this.#context.json) return this.#later(JSON.stringify({ at: this.#context.now, type, ...fields }))
+    if (this.#context.json)
+      return this.#printOrBuffer(JSON.stringify({ at: this.#context.now, type, ...fields }))
     if (text === undefined) return
     // A run's line already starts with its scheduled time.
-    if (type === 'run' || type === 'retry') return this.#later(`  ${text}`)
+    if (type === 'run' || type === 'retry') return this.#printOrBuffer(`  ${text}`)
     const line = `  ${wallText(this.#context.now, this.#context.zone)}  ${text}`
-    const isCalm = type === 'changed' || (event.type === 'member' && event.state === 'live')
-    this.#later(isCalm ? line : this.#context.paint('yellow', line))
+    const isRoutine = type === 'changed' || (event.type === 'member' && event.state === 'live')
+    this.#printOrBuffer(isRoutine ? line : this.#context.paint('yellow', line))
   }
 
-  #later(line: string): void {
-    if (this.#waiting === undefined) this.#print(line)
-    else this.#waiting.push(line)
+  #printOrBuffer(line: string): void {
+    if (this.#buffered === undefined) this.#write(line)
+    else this.#buffered.push(line)
   }
 
-  #print(line: string): void {
+  #write(line: string): void {
     this.#context.world.stdout.write(`${line}\n`)
   }
 
@@ -112,18 +113,18 @@ export class UpReport {
     const { zone } = this.#context
     switch (event.type) {
       case 'run': {
-        return this.#options.quiet && isWell(event.run) ? undefined : this.#runLine(event.run)
+        return this.#options.quiet && endedNormally(event.run) ? undefined : this.#runLine(event.run)
       }
       case 'retry':
         return `${this.#runLine(event.run)}; attempt ${event.run.attempt + 1} at ${timeText(event.nextAt, event.run.scheduledAt, zone)}`
       case 'missed':
-        return `caught up: ${printable(event.task)} missed ${counted(event.count, 'occurrence')} from ${wallText(event.from, zone)} to ${timeText(event.to, event.from, zone)}${event.why === undefined ? ' while no node was available' : `: ${printable(event.why)}`}`
+        return `caught up: ${printable(event.task)} missed ${pluralize(event.count, 'occurrence')} from ${wallText(event.from, zone)} to ${timeText(event.to, event.from, zone)}${event.why === undefined ? ' while no node was available' : `: ${printable(event.why)}`}`
       case 'no-worker':
         return `no worker has the handler '${printable(event.name)}': ${event.waiting} waiting`
       case 'late-end':
         return `${printable(event.run)} ${event.ended} after attempt ${event.attempt} was abandoned`
       case 'clock-jump':
-        return `the system clock jumped ${event.byMs > 0 ? 'forward' : 'back'} by ${lengthText(event.byMs)}`
+        return `the system clock jumped ${event.byMs > 0 ? 'forward' : 'back'} by ${formatDuration(event.byMs)}`
       case 'store-full':
         return event.full
           ? `not accepting new tasks: ${printable(event.why ?? 'the disk is full, or too many files are open')}`
@@ -135,7 +136,7 @@ export class UpReport {
       }
       case 'changed':
         // Calls made with the node's own token come from the local operator and are not printed.
-        return event.by === OWNER || this.#options.quiet
+        return event.by === TOKEN_CALLER_NAME || this.#options.quiet
           ? undefined
           : `${event.by} called ${event.call}${event.id === null ? '' : ` ${printable(event.id)}`}`
       case 'drained':
@@ -149,7 +150,7 @@ export class UpReport {
 
   #runLine(run: RunView): string {
     const isFirst = run.startedAt !== null && run.attempt <= 1 && run.backfillOf === undefined
-    const late = isFirst ? latenessOf((run.startedAt as number) - run.scheduledAt) : ''
+    const late = isFirst ? latenessText((run.startedAt as number) - run.scheduledAt) : ''
     const outcome = redact(outcomeText(run, 120))
     const isText = run.error !== undefined || (run.name === 'command' && outcome !== '')
     const state = `${paintState(this.#context, run.state)}${this.#failureOf(run)}${isText ? ':' : ''}`
@@ -169,9 +170,10 @@ export class UpReport {
     const { name, task } = run
     const command = name === 'command' ? this.#commands.get(task) : undefined
     // The trailing space separates the command's last word from the state that follows.
-    const shown = command === undefined ? printable(name) : `$ ${cut(printable(command), COMMAND_WIDTH_MAX)} `
+    const shown =
+      command === undefined ? printable(name) : `$ ${truncate(printable(command), COMMAND_WIDTH_MAX)} `
     // Include the task ID of an unsuccessful run, for use with `carillon explain`.
-    if (!isWell(run)) return `${shown}${command === undefined ? ' ' : ''}(${printable(task)})`
+    if (!endedNormally(run)) return `${shown}${command === undefined ? ' ' : ''}(${printable(task)})`
     return name === 'command' && command === undefined ? `command ${printable(task)}` : shown
   }
 }
@@ -182,11 +184,11 @@ function withRedactedError(event: EngineEvent): EngineEvent {
   return { ...event, run: { ...event.run, error: JSON.parse(JSON.stringify(event.run.error, redactField)) } }
 }
 
-function isWell({ state }: RunView): boolean {
+function endedNormally({ state }: RunView): boolean {
   return state === 'completed' || state === 'cancelled'
 }
 
 /** Formats a delay, such as '12 ms' or '7m 23s'. Delays below 100 days fit in seven characters. */
-function latenessOf(ms: number): string {
-  return ms < 9999.5 ? `${Math.max(0, ms).toFixed(0)} ms` : lengthText(ms)
+function latenessText(ms: number): string {
+  return ms < 9999.5 ? `${Math.max(0, ms).toFixed(0)} ms` : formatDuration(ms)
 }

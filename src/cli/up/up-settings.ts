@@ -6,19 +6,19 @@ import { meshSettings } from '../../api/mesh-options.ts'
 import { checkApiUrl, parseListen } from '../../api/node-options.ts'
 import type { CreateNodeOptions } from '../../api/options.ts'
 import type { Handlers, LimitOptions, NamedLimits } from '../../api/types.ts'
-import { given, wrongUse } from '../arguments.ts'
+import { omitUndefined, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { type CrontabChoices, labelsOf, machineOf } from '../crontab/read-crontab.ts'
 import { dataDirOf } from '../find-node.ts'
 import type { Flags } from '../flags.ts'
-import { type CrontabSettings, crontabsAtStart, type StartCrontab } from './crontabs.ts'
+import { type CrontabSettings, readCrontabsAtStart, type StartCrontab } from './crontabs.ts'
 import { loadHandlers } from './handlers-file.ts'
 import { isLocalOnly, meshOptions } from './mesh-options.ts'
 import type { UpLog } from './up-log.ts'
 import { UpReport } from './up-report.ts'
 
-const HTTP = '127.0.0.1:7410'
-const MONITOR = '0.0.0.0:7411'
+const DEFAULT_HTTP_ADDRESS = '127.0.0.1:7410'
+const EXAMPLE_MONITOR_ADDRESS = '0.0.0.0:7411'
 /**
  * With `--join local`, several nodes share a host, so each uses a free port. Commands find a node through its data
  * directory.
@@ -42,28 +42,29 @@ export interface Settings extends CrontabSettings {
  * Validates all settings before the node is created. Many flags map directly to an option (specs/up.ts), and this
  * function converts the rest.
  */
-export async function settingsOf(context: CommandContext): Promise<Settings> {
+export async function loadSettings(context: CommandContext): Promise<Settings> {
   const { flags } = context
-  if (flags.has('--memory') && flags.has('--data')) throw wrongUse('--memory cannot be combined with --data.')
+  if (flags.has('--memory') && flags.has('--data'))
+    throw usageError('--memory cannot be combined with --data.')
   const store = storeOf(context)
   const dataDir = flags.has('--memory') || store !== undefined ? undefined : dataDirOf(context)
   const graceMs = flags.duration('--grace') ?? GRACE_MS
-  if (graceMs > 86_400_000) throw wrongUse(`--grace is '${flags.text('--grace')}'. Expected at most 24h.`)
+  if (graceMs > 86_400_000) throw usageError(`--grace is '${flags.text('--grace')}'. Expected at most 24h.`)
   const forMs = flags.duration('--for')
   if (forMs !== undefined && forMs > 2_147_483_647)
-    throw wrongUse(`--for is '${flags.text('--for')}'. Expected at most 24d.`)
+    throw usageError(`--for is '${flags.text('--for')}'. Expected at most 24d.`)
   const options = flags.options<CreateNodeOptions<Handlers>>()
-  const listen = httpOf(flags, isLocalOnly(options.join) ? LOCAL_HTTP : HTTP)
+  const listen = httpOf(flags, isLocalOnly(options.join) ? LOCAL_HTTP : DEFAULT_HTTP_ADDRESS)
   const monitor = monitorOf(flags)
 
   const handlers: Record<string, (run: never) => unknown> = {}
   const tasks: { path: string; tasks: readonly object[] }[] = []
   for (const path of flags.list('--handlers') ?? []) {
     const file = await loadHandlers(path)
-    const twice = Object.keys(file.handlers).find(name => Object.hasOwn(handlers, name))
-    if (twice !== undefined)
-      throw wrongUse(
-        `The handler '${twice}' in ${path} is also defined in another handlers file. Rename one of the two.`,
+    const duplicate = Object.keys(file.handlers).find(name => Object.hasOwn(handlers, name))
+    if (duplicate !== undefined)
+      throw usageError(
+        `The handler '${duplicate}' in ${path} is also defined in another handlers file. Rename one of the two.`,
       )
     Object.assign(handlers, file.handlers)
     tasks.push({ path, tasks: file.tasks })
@@ -72,22 +73,22 @@ export async function settingsOf(context: CommandContext): Promise<Settings> {
   const crontabPaths = flags.list('--crontab') ?? []
   const machine = machineOf(flags)
   const crontabChoices = { ...flags.texts<CrontabChoices>('--tz', '--form'), machine }
-  const crontabs = await crontabsAtStart(context, crontabPaths, crontabChoices, { dataDir, store })
+  const crontabs = await readCrontabsAtStart(context, crontabPaths, crontabChoices, { dataDir, store })
   const read = crontabs.flatMap(each => (each.read instanceof Error ? [] : [each.read]))
   const all = flags.value('--commands') === true
   const patterns = all ? [] : (flags.list('--commands') ?? [])
   const allowed = [...patterns, ...read.flatMap(({ commands }) => commands)]
   const runsCommands = all || crontabPaths.length > 0 || patterns.length > 0
-  const log = await logOf(context)
+  const log = await createLog(context)
   const own = new Set([...Object.keys(handlers), ...(runsCommands ? ['command'] : [])])
   const limits = flags.list('--limit')
-  const fromFlags: CreateNodeOptions<Handlers> = given({
+  const fromFlags: CreateNodeOptions<Handlers> = omitUndefined({
     ...{ ...options, dataDir, store, handlers, monitor },
     encryption: await encryptionOf(context),
     commands: runsCommands ? all || allowed : undefined,
     ...labelsOf(flags.list('--label'), machine),
-    limits: limits && limitsOf(limits),
-    http: listen && given({ listen, ...(options.http as object) }),
+    limits: limits && parseLimitFlags(limits),
+    http: listen && omitUndefined({ listen, ...(options.http as object) }),
     log: log && ((line: string) => log.warn(line)),
     ...meshOptions(flags, context.world.env),
   })
@@ -118,7 +119,7 @@ function storeOf({ world, flags }: CommandContext): string | undefined {
   const isElsewhere = flags.has('--data') || flags.has('--memory')
   if (store === undefined) return isElsewhere ? undefined : world.env.CARILLON_STORE?.trim() || undefined
   if (isElsewhere)
-    throw wrongUse(`--store cannot be combined with ${flags.has('--data') ? '--data' : '--memory'}.`)
+    throw usageError(`--store cannot be combined with ${flags.has('--data') ? '--data' : '--memory'}.`)
   return store
 }
 
@@ -132,9 +133,9 @@ async function encryptionOf(context: CommandContext): Promise<CreateNodeOptions<
 }
 
 /** Returns the structured log, or undefined without `--log-format json`. */
-async function logOf({ world, json, flags }: CommandContext): Promise<UpLog | undefined> {
+async function createLog({ world, json, flags }: CommandContext): Promise<UpLog | undefined> {
   if (flags.text('--log-format') !== 'json') return undefined
-  if (json) throw wrongUse('--log-format json cannot be combined with --json.')
+  if (json) throw usageError('--log-format json cannot be combined with --json.')
   const { UpLog } = await import('./up-log.ts')
   return new UpLog({ quiet: flags.has('--quiet'), write: line => void world.stdout.write(line) })
 }
@@ -142,10 +143,10 @@ async function logOf({ world, json, flags }: CommandContext): Promise<UpLog | un
 function monitorOf(flags: Flags): CreateNodeOptions<Handlers>['monitor'] {
   const monitor = flags.text('--monitor')
   if (monitor === undefined) {
-    if (flags.has('--public-metrics')) throw wrongUse('--public-metrics requires --monitor.')
+    if (flags.has('--public-metrics')) throw usageError('--public-metrics requires --monitor.')
     return undefined
   }
-  const listen = listenOf('--monitor', monitor, MONITOR)
+  const listen = listenOf('--monitor', monitor, EXAMPLE_MONITOR_ADDRESS)
   if (listen === undefined) return undefined
   const token = flags.has('--public-metrics') ? false : undefined
   return { listen, token }
@@ -158,16 +159,16 @@ export function checkUpFlags(flags: Flags): void {
   if (mesh?.listen !== undefined) parseAddress(mesh.listen, '--listen')
   if (mesh?.advertise !== undefined) parseAddress(mesh.advertise, '--advertise')
   checkApiUrl(options.http)
-  limitsOf(flags.list('--limit') ?? [])
-  parseListen(httpOf(flags, HTTP), '--http')
+  parseLimitFlags(flags.list('--limit') ?? [])
+  parseListen(httpOf(flags, DEFAULT_HTTP_ADDRESS), '--http')
   parseListen(monitorOf(flags), '--monitor')
 }
 
 /** Returns the HTTP listen address, or undefined for `off`. */
-function httpOf(flags: Flags, usual: string): string | undefined {
-  const listen = listenOf('--http', flags.text('--http') ?? usual, HTTP)
+function httpOf(flags: Flags, defaultAddress: string): string | undefined {
+  const listen = listenOf('--http', flags.text('--http') ?? defaultAddress, DEFAULT_HTTP_ADDRESS)
   if (listen !== undefined && flags.has('--http-cert') !== flags.has('--http-key'))
-    throw wrongUse('--http-cert and --http-key must be used together.')
+    throw usageError('--http-cert and --http-key must be used together.')
   return listen
 }
 
@@ -176,21 +177,21 @@ function listenOf(flag: string, text: string, example: string): string | undefin
   if (text === 'off') return undefined
   const [, host = '127.0.0.1', port] = /^(?:(.+):|:)?(\d{1,5})$/.exec(text) ?? []
   if (port !== undefined && Number(port) <= 65_535) return `${host}:${port}`
-  throw wrongUse(`${flag} is '${text}'. Expected HOST:PORT (like ${example}), a port or off.`)
+  throw usageError(`${flag} is '${text}'. Expected HOST:PORT (like ${example}), a port or off.`)
 }
 
-const LIMIT = /^([^=]+)=\s*(\d+)(\/[^ ]+)?( waiting)?( per tenant)?\s*$/
+const LIMIT_PATTERN = /^([^=]+)=\s*(\d+)(\/[^ ]+)?( waiting)?( per tenant)?\s*$/
 
 /**
  * Parses values such as `mail=5`, `mail=100/m`, `mail=1000 waiting` and `mail=2 per tenant`. All limits given for a
  * handler apply together.
  */
-export function limitsOf(given: readonly string[]): NamedLimits {
+export function parseLimitFlags(given: readonly string[]): NamedLimits {
   const limits: Record<string, LimitOptions[]> = {}
   for (const text of given) {
-    const [, name, number, period, waiting, per] = LIMIT.exec(text) ?? []
+    const [, name, number, period, waiting, per] = LIMIT_PATTERN.exec(text) ?? []
     if (name === undefined || (period !== undefined && waiting !== undefined))
-      throw wrongUse(
+      throw usageError(
         `--limit must look like HANDLER=5, HANDLER=100/m, 'HANDLER=1000 waiting' or 'HANDLER=5 per tenant', but got '${text}'.`,
       )
     const count = Number(number)

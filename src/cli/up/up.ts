@@ -9,21 +9,21 @@ import { databaseName } from '../../adapters/stores/databases/database-server.ts
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
 import { widenThreadPool } from '../../adapters/threads/thread-pool.ts'
 import type { Handlers, Node } from '../../api/types.ts'
-import { isCarillonError, mayPass } from '../../errors.ts'
+import { isCarillonError, isTransientError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
 import { tryAgain } from '../../lib/try-again.ts'
 import { frozenText } from '../../model/task/freeze.ts'
-import { exactLength } from '../../model/task/schedule/duration.ts'
-import { isAhead } from '../../model/task/views.ts'
+import { formatExactDuration } from '../../model/task/schedule/duration.ts'
+import { hasPendingRuns } from '../../model/task/views.ts'
 import type { EngineEvent } from '../../model/wire/calls.ts'
-import { CliError, counted, EXIT, wrongUse } from '../arguments.ts'
-import { type CommandContext, faultOf } from '../context.ts'
-import { runReboots, takeAtStart, tellNext, watchHangUps } from './crontabs.ts'
-import { movedPort, nodeText, whenInMesh } from './mesh-options.ts'
+import { CliError, EXIT, pluralize, usageError } from '../arguments.ts'
+import { type CommandContext, toCliFailure } from '../context.ts'
+import { applyCrontabsAtStart, printUpcoming, runReboots, watchHangUps } from './crontabs.ts'
+import { nodeText, portFallbackNotice, waitUntilMeshReady } from './mesh-options.ts'
 import type { UpReport } from './up-report.ts'
-import { type Settings, settingsOf } from './up-settings.ts'
+import { loadSettings, type Settings } from './up-settings.ts'
 
-const TOLD = [
+const REPORTED_EVENTS = [
   'run',
   'retry',
   'missed',
@@ -40,11 +40,11 @@ const TOLD = [
 const NO_TOKEN =
   ', with a token that is not stored anywhere. To use the API, set CARILLON_TOKEN for the node and its clients.'
 /** Counting the stored tasks at startup stops at this number. */
-const KEPT_COUNTED_MAX = 10_000
+const COUNTED_TASKS_MAX = 10_000
 
 export async function up(context: CommandContext): Promise<number> {
   widenThreadPool()
-  const settings = await settingsOf(context)
+  const settings = await loadSettings(context)
   try {
     return await run(context, settings)
   } catch (error) {
@@ -55,7 +55,7 @@ export async function up(context: CommandContext): Promise<number> {
 async function run(context: CommandContext, settings: Settings): Promise<number> {
   const { report, crontabs, dataDir, store, graceMs } = settings
   await checkPorts(settings)
-  const sayReady = await supervisorOf(context, report)
+  const notifyReady = await loadReadyNotifier(context, report)
   const [{ createNode }, { closeOnSignals }] = await Promise.all([
     import('../../api/create-node.ts'),
     import('../../api/process-signals.ts'),
@@ -69,28 +69,30 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
   const handlers = { ...(command === undefined ? {} : { command }), ...settings.node.handlers } as Handlers
   const node: Node = await createNode({ ...settings.node, handlers })
   // Subscribe before the next await, so that startup events are reported too.
-  for (const type of TOLD) node.on(type, (event: EngineEvent) => report.event(event))
+  for (const type of REPORTED_EVENTS) node.on(type, (event: EngineEvent) => report.event(event))
   let isDrained = false
   node.on('drained', () => {
     isDrained = true
   })
-  let isSaid = false
-  const sayClosed = (): void => {
-    if (isSaid) return
-    isSaid = true
-    report.data('stopped', {})
+  let isCloseReported = false
+  const reportClosed = (): void => {
+    if (isCloseReported) return
+    isCloseReported = true
+    report.printJson('stopped', {})
     const kept =
       dataDir === undefined && store === undefined
         ? 'the node ran in memory, so its tasks were discarded'
         : 'scheduled tasks are saved and resume at the next start'
-    report.say(`carillon: closed; ${isDrained ? "the other nodes have taken over this node's tasks" : kept}`)
+    report.print(
+      `carillon: closed; ${isDrained ? "the other nodes have taken over this node's tasks" : kept}`,
+    )
   }
   const stop = closeOnSignals(node, {
     graceMs,
-    onStop: signal => void tellStopping(node, report, graceMs, signal),
+    onStop: signal => void reportStopping(node, report, graceMs, signal),
     onClosed: error => {
       if (error !== undefined) return report.fail(error)
-      sayClosed()
+      reportClosed()
       return EXIT.done
     },
   })
@@ -103,29 +105,32 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
   try {
     const startMs = Math.round(performance.now() - began)
     const url = node.http?.url
-    report.say(
-      `carillon: ${nodeText(node, settings.node.advertise)}, ${placeOf(settings)}, started in ${startMs} ms. Ctrl-C ends it.`,
+    report.print(
+      `carillon: ${nodeText(node, settings.node.advertise)}, ${storageText(settings)}, started in ${startMs} ms. Ctrl-C ends it.`,
     )
-    const moved = movedPort(node, settings.node)
+    const moved = portFallbackNotice(node, settings.node)
     if (moved !== undefined) {
-      report.say(`  ${moved}`)
-      report.data('port-taken', { line: moved })
+      report.print(`  ${moved}`)
+      report.printJson('port-taken', { line: moved })
     }
-    if (url !== undefined) report.chat(`  HTTP API at ${url}${settings.isApiOpen ? '' : NO_TOKEN}`)
-    if (node.monitor !== undefined) report.chat(`  metrics and health at ${node.monitor.url}`)
-    report.chat('')
-    if (!(await whenInMesh(node, report, settings.node))) {
-      sayClosed()
+    if (url !== undefined)
+      report.printUnlessQuiet(`  HTTP API at ${url}${settings.isApiOpen ? '' : NO_TOKEN}`)
+    if (node.monitor !== undefined) report.printUnlessQuiet(`  metrics and health at ${node.monitor.url}`)
+    report.printUnlessQuiet('')
+    if (!(await waitUntilMeshReady(node, report, settings.node))) {
+      reportClosed()
       return EXIT.done
     }
-    const { kept, why } = await countKept(node, startedAt)
+    const { kept, why } = await countStoredTasks(node, startedAt)
     if (why !== undefined) report.warn(`Could not count all stored tasks: ${why}`)
     if (kept > 0) {
       const least = why === undefined ? '' : 'at least '
       const tasks =
-        kept > KEPT_COUNTED_MAX ? `more than ${KEPT_COUNTED_MAX} tasks` : `${least}${counted(kept, 'task')}`
+        kept > COUNTED_TASKS_MAX
+          ? `more than ${COUNTED_TASKS_MAX} tasks`
+          : `${least}${pluralize(kept, 'task')}`
       // In a mesh the tasks may come from other nodes.
-      report.chat(
+      report.printUnlessQuiet(
         node.address === undefined ? `  kept from the last start: ${tasks}` : `  the mesh has ${tasks}`,
       )
     }
@@ -134,7 +139,7 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
       report.warn(
         `The mesh is ${printable(frozenText(freeze, at => new Date(at).toISOString()))}. No runs start until the freeze expires or you run \`carillon thaw\`.`,
       )
-    report.data('started', {
+    report.printJson('started', {
       dataDir: dataDir ?? null,
       slot: node.slot ?? null,
       address: node.address ?? null,
@@ -144,15 +149,17 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
       startMs,
       kept,
     })
-    const taken = await untilTaken(report, () => takeAtStart(context, node, crontabs, settings))
+    const applied = await retryStartupStep(report, () =>
+      applyCrontabsAtStart(context, node, crontabs, settings),
+    )
     allowed.resolve()
     for (const { path, tasks } of settings.tasks)
-      await untilTaken(report, () => scheduleAtStart(node, path, tasks))
-    for (const crontab of taken) await untilTaken(report, () => runReboots(node, crontab))
-    tellNext(context, taken, report)
-    report.chat('\n  fired                late     what')
-    report.release()
-    sayReady?.()
+      await retryStartupStep(report, () => scheduleAtStart(node, path, tasks))
+    for (const crontab of applied) await retryStartupStep(report, () => runReboots(node, crontab))
+    printUpcoming(context, applied, report)
+    report.printUnlessQuiet('\n  fired                late     what')
+    report.flush()
+    notifyReady?.()
     await node.closed
   } catch (error) {
     await node.close({ graceMs: 0 }).catch(() => undefined)
@@ -164,14 +171,17 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
     clearTimeout(timer)
     rereading.stop()
   }
-  sayClosed()
+  reportClosed()
   return EXIT.done
 }
 
 /** Returns the readiness notifier, or undefined if neither systemd nor PM2 is waiting for this process. */
-async function supervisorOf({ world }: CommandContext, report: UpReport): Promise<(() => void) | undefined> {
+async function loadReadyNotifier(
+  { world }: CommandContext,
+  report: UpReport,
+): Promise<(() => void) | undefined> {
   if (world.env.NOTIFY_SOCKET === undefined && world.env.wait_ready === undefined) return undefined
-  return (await import('../deploy/supervisor.ts')).takeSupervisor(text => report.warn(text))
+  return (await import('../deploy/supervisor.ts')).createReadyNotifier(text => report.warn(text))
 }
 
 /** Checks the ports before a first start, so that a port conflict does not leave a new data directory behind. */
@@ -201,7 +211,7 @@ async function commandHandler(
   complete: Promise<void>,
 ): Promise<Handlers[string] | undefined> {
   if (allowed === undefined) return undefined
-  const [{ defineHandler }, { isAllowed, notAllowed, shellHandler }] = await Promise.all([
+  const [{ defineHandler }, { isAllowed, commandNotAllowedMessage, shellHandler }] = await Promise.all([
     import('../../api/handlers/define-handler.ts'),
     import('../../adapters/shell/shell.ts'),
   ])
@@ -215,12 +225,12 @@ async function commandHandler(
   const validate = (value: unknown) => {
     const { command } = (value ?? {}) as { readonly command?: unknown }
     const isRefused = isComplete && typeof command === 'string' && !isAllowed(command, allowed)
-    return isRefused ? { issues: [{ message: notAllowed(command) }] } : { value }
+    return isRefused ? { issues: [{ message: commandNotAllowedMessage(command) }] } : { value }
   }
   return defineHandler({ payload: { '~standard': { version: 1, vendor: 'carillon', validate } } }, handler)
 }
 
-function placeOf({ dataDir, store }: Settings): string {
+function storageText({ dataDir, store }: Settings): string {
   if (store !== undefined) return `tasks in ${databaseName(store)}`
   return dataDir === undefined ? 'in memory' : `data in ${dataDir}`
 }
@@ -229,38 +239,42 @@ function placeOf({ dataDir, store }: Settings): string {
  * Counts the stored tasks. A standalone node also counts the tasks that have finished since startup. A transient error
  * must not stop the node, so it yields a partial count with the message in `why`.
  */
-export async function countKept(
+export async function countStoredTasks(
   node: Pick<Node, 'tasks' | 'runs' | 'address'>,
   startedAt: number,
 ): Promise<{ readonly kept: number; readonly why?: string }> {
   const ids = new Set<string>()
   try {
     for await (const task of node.tasks()) {
-      if (isAhead(task)) ids.add(task.id)
-      if (ids.size > KEPT_COUNTED_MAX) return { kept: ids.size }
+      if (hasPendingRuns(task)) ids.add(task.id)
+      if (ids.size > COUNTED_TASKS_MAX) return { kept: ids.size }
     }
     if (node.address !== undefined) return { kept: ids.size }
     for await (const { task } of node.runs({ since: startedAt })) {
       ids.add(task)
-      if (ids.size > KEPT_COUNTED_MAX) break
+      if (ids.size > COUNTED_TASKS_MAX) break
     }
   } catch (error) {
-    if (!mayPass(error)) throw error
+    if (!isTransientError(error)) throw error
     return { kept: ids.size, why: error.message }
   }
   return { kept: ids.size }
 }
 
-const AGAIN_MS = 1000
+const RETRY_DELAY_MS = 1000
 
 /**
  * Retries a startup step after transient errors, so that the node survives a slowly recovering mesh. Retrying is safe
  * because the scheduled tasks have IDs.
  */
-function untilTaken<T>(report: UpReport, work: () => Promise<T>): Promise<T> {
+function retryStartupStep<T>(report: UpReport, work: () => Promise<T>): Promise<T> {
   const waits = ({ message }: Error): void =>
     report.warn(`Startup is delayed and will be retried: ${message}`)
-  return tryAgain(REAL_TIME, work, { pauseMs: AGAIN_MS, mayPass, waits })
+  return tryAgain(REAL_TIME, work, {
+    pauseMs: RETRY_DELAY_MS,
+    isTransient: isTransientError,
+    onFirstRetry: waits,
+  })
 }
 
 async function scheduleAtStart(node: Node, path: string, tasks: readonly object[]): Promise<void> {
@@ -270,22 +284,22 @@ async function scheduleAtStart(node: Node, path: string, tasks: readonly object[
   } catch (error) {
     if (isCarillonError(error, 'CLOSED')) throw error
     // Part of the batch may already be stored. Retry only if every task has an ID or key that prevents duplicates.
-    if (mayPass(error) && tasks.every(task => 'id' in task || 'key' in task)) throw error
-    const { message } = faultOf(error)
-    throw wrongUse(`Cannot schedule the tasks exported by ${path}: ${message}`)
+    if (isTransientError(error) && tasks.every(task => 'id' in task || 'key' in task)) throw error
+    const { message } = toCliFailure(error)
+    throw usageError(`Cannot schedule the tasks exported by ${path}: ${message}`)
   }
 }
 
-async function tellStopping(node: Node, report: UpReport, graceMs: number, signal: string): Promise<void> {
+async function reportStopping(node: Node, report: UpReport, graceMs: number, signal: string): Promise<void> {
   // This request precedes the close on the same channel, so it counts the runs in flight when the signal arrived.
   const running = await node.status().then(
     status => status.runs.running,
     () => 0,
   )
-  report.data('stopping', { signal, running, graceMs })
+  report.printJson('stopping', { signal, running, graceMs })
   const what =
     running === 0
       ? ''
-      : `: waiting up to ${exactLength(graceMs)} for ${running} ${running === 1 ? 'running handler' : 'running handlers'}`
-  report.say(`carillon: stopping${what}; press Ctrl-C again to exit immediately`)
+      : `: waiting up to ${formatExactDuration(graceMs)} for ${running} ${running === 1 ? 'running handler' : 'running handlers'}`
+  report.print(`carillon: stopping${what}; press Ctrl-C again to exit immediately`)
 }

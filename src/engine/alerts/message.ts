@@ -3,16 +3,16 @@
  * resolved incidents.
  */
 
-import type { AlertKind, AlertMessage, ToldOf } from '../../model/task/alert.ts'
-import { roughLength } from '../../model/task/schedule/duration.ts'
+import type { AlertKind, AlertMessage, ReportedIncident } from '../../model/task/alert.ts'
+import { formatRoughDuration } from '../../model/task/schedule/duration.ts'
 
 /** An incident or a resolution that is about to be sent. */
-export interface Telling extends ToldOf {
+export interface PendingNotice extends ReportedIncident {
   readonly label: string
 }
 
 /** The incident kinds, ordered so that causes precede their effects. */
-const CAUSES: readonly AlertKind[] = [
+const KINDS_BY_CAUSE: readonly AlertKind[] = [
   'outage',
   'disk',
   'clock',
@@ -23,20 +23,20 @@ const CAUSES: readonly AlertKind[] = [
   'dead',
   'calendar',
 ]
-const NAMED_MAX = 3
+const LABELS_MAX = 3
 const TEXTS_MAX = 5
 
 export function messageOf(
   alert: string,
-  tellings: readonly Telling[],
+  notices: readonly PendingNotice[],
   at: number,
   link: string | undefined,
 ): AlertMessage {
-  const rank = ({ kind, isOver }: Telling): number =>
-    CAUSES.indexOf(kind) + (isOver === true ? CAUSES.length : 0)
-  const sorted = tellings.toSorted((a, b) => rank(a) - rank(b))
-  const [first] = sorted as [Telling]
-  const texts = joined(sorted)
+  const rank = ({ kind, isOver }: PendingNotice): number =>
+    KINDS_BY_CAUSE.indexOf(kind) + (isOver === true ? KINDS_BY_CAUSE.length : 0)
+  const sorted = notices.toSorted((a, b) => rank(a) - rank(b))
+  const [first] = sorted as [PendingNotice]
+  const texts = groupTexts(sorted)
   const more = texts.length - TEXTS_MAX
   const shown = more > 1 ? [...texts.slice(0, TEXTS_MAX), `and ${more} more`] : texts
   const isOver = sorted.every(each => each.isOver === true)
@@ -56,15 +56,15 @@ export function messageOf(
  * Groups incidents that differ only in their label: 'backup, report and 3 more failed permanently after 5 attempts:
  * refused'.
  */
-function joined(tellings: readonly Telling[]): string[] {
-  const alike = Map.groupBy(tellings, ({ text, label }) =>
+function groupTexts(notices: readonly PendingNotice[]): string[] {
+  const groups = Map.groupBy(notices, ({ text, label }) =>
     label !== '' && text.startsWith(`${label} `) ? text.slice(label.length) : text,
   )
-  return [...alike].map(([rest, all]) => {
-    const [{ text, label }] = all as [Telling]
+  return [...groups].map(([rest, all]) => {
+    const [{ text, label }] = all as [PendingNotice]
     if (all.length === 1 || rest === text) return text
     const names = all.map(each => each.label)
-    const named = names.length > NAMED_MAX + 1 ? names.slice(0, NAMED_MAX) : names.slice(0, -1)
+    const named = names.length > LABELS_MAX + 1 ? names.slice(0, LABELS_MAX) : names.slice(0, -1)
     const left = names.length - named.length
     return `${named.join(', ')} and ${left === 1 ? names.at(-1) : `${left} more`}${rest}`.replace(
       /^, /,
@@ -73,8 +73,8 @@ function joined(tellings: readonly Telling[]): string[] {
   })
 }
 
-export function overText(kind: AlertKind, label: string, forMs: number): string {
-  const after = `after ${roughLength(forMs)}`
+export function resolvedText(kind: AlertKind, label: string, forMs: number): string {
+  const after = `after ${formatRoughDuration(forMs)}`
   switch (kind) {
     case 'disk':
       return label === 'the database'

@@ -5,7 +5,7 @@ import { redact } from '../../lib/redact.ts'
 import { ALERT_KINDS, type Alert, type AlertKind, DEFAULT_ALERT } from '../../model/task/alert.ts'
 import { NAME_PATTERN } from '../../model/task/ids.ts'
 import { type Duration, durationOr } from '../../model/task/options/options.ts'
-import { checkerOf, invalid, NAME_TEXT } from '../../model/task/options/schema.ts'
+import { createValidator, invalid, NAME_TEXT } from '../../model/task/options/schema.ts'
 
 /** Options for `node.alerts.set()`. */
 export interface AlertOptions {
@@ -101,9 +101,9 @@ export const ALERT_OPTIONS = Type.Object(
   { additionalProperties: false, description: 'an object { url or command, on, handlers, late, … }' },
 )
 
-const check = checkerOf(ALERT_OPTIONS)
+const check = createValidator(ALERT_OPTIONS)
 /** The lowest allowed value of `again`. Incidents are only checked every 10 seconds. */
-const AGAIN_MS_MIN = 60_000
+const REPEAT_INTERVAL_MS_MIN = 60_000
 
 /** Validates the options and applies the defaults. Throws INVALID. */
 export function alertOf(options: AlertOptions): Alert {
@@ -115,7 +115,7 @@ export function alertOf(options: AlertOptions): Alert {
   if (url !== undefined && !/^https?:$/.test(URL.parse(url)?.protocol ?? ''))
     throw invalid('url', url, 'an http:// or https:// URL')
   const againMs = durationOr(again, 'again', DEFAULT_ALERT.againMs)
-  if (againMs < AGAIN_MS_MIN) throw invalid('again', again, 'a duration of 1 min or more')
+  if (againMs < REPEAT_INTERVAL_MS_MIN) throw invalid('again', again, 'a duration of 1 min or more')
   return {
     ...{ url, command, handlers },
     on: on ?? DEFAULT_ALERT.on,

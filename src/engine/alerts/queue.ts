@@ -16,7 +16,7 @@
  */
 
 import type { AlertKind } from '../../model/task/alert.ts'
-import { overText, type Telling } from './message.ts'
+import { type PendingNotice, resolvedText } from './message.ts'
 import type { Incident } from './rules.ts'
 
 /** The entries by incident key, plus the lease under SEND_LEASE_KEY. */
@@ -44,9 +44,9 @@ export interface Entry {
  * The key of the sender's lease. No node sends before that entry's `at`. Older versions preserve it as an unknown
  * incident.
  */
-export const TURN = ''
+export const SEND_LEASE_KEY = ''
 /** The delay before sending, in which other nodes can add related incidents. */
-const GATHER_MS = 12_000
+const GROUP_WAIT_MS = 12_000
 /**
  * How often an ongoing incident is refreshed. After STALE_MS without a refresh, it is no longer known to be ongoing.
  */
@@ -55,33 +55,38 @@ export const STALE_MS = 30_000
 /** An ongoing incident is sent again after this time. Other unsent incidents expire after it. */
 const REMIND_MS = 86_400_000
 /** The reminder interval for an expiring calendar, which can be an incident for months. */
-const CALENDAR_MS = 7 * REMIND_MS
+const CALENDAR_REMIND_MS = 7 * REMIND_MS
 /** The delay after a resolution before the same incident is reported again. */
-export const BACK_MS = 300_000
+export const REFIRE_DELAY_MS = 300_000
 /** These limits exist because the queues of all alerts share 256 KiB. */
 const TEXT_MAX = 500
 const ENTRIES_MAX = 200
 /** The incident kinds that continue until they are no longer observed. */
-const LASTING: ReadonlySet<string> = new Set<AlertKind>(['disk', 'clock', 'copies', 'never-ran'])
+const ONGOING_KINDS: ReadonlySet<string> = new Set<AlertKind>(['disk', 'clock', 'copies', 'never-ran'])
 
 /** Returns the stored queue without its stale notifications. */
-export function queueOf(stored: Queue, now: number): Queue {
+export function withoutStale(stored: Queue, now: number): Queue {
   const queue: Record<string, Entry> = {}
   for (const [key, entry] of Object.entries(stored)) {
     const { telling, isOver, ...rest } = entry
     const { at, sent, last = at } = entry
-    const [kind] = incidentOf(key)
+    const [kind] = parseIncidentKey(key)
     if (telling === undefined) queue[key] = entry
     // Older versions stored a resolution before sending it, so it must be observed again.
     else if (isOver === true) queue[key] = { ...rest, sent: sent ?? at }
-    else if (now - last < (LASTING.has(kind) ? STALE_MS : REMIND_MS)) queue[key] = entry
+    else if (now - last < (ONGOING_KINDS.has(kind) ? STALE_MS : REMIND_MS)) queue[key] = entry
     else if (sent !== undefined) queue[key] = rest
   }
   return queue
 }
 
 /** Returns the queue with this node's current incidents added or refreshed. */
-export function withFound(queue: Queue, incidents: readonly Incident[], now: number, againMs: number): Queue {
+export function withIncidents(
+  queue: Queue,
+  incidents: readonly Incident[],
+  now: number,
+  againMs: number,
+): Queue {
   const next: Record<string, Entry> = { ...queue }
   for (const incident of incidents) {
     const { kind, text, label, task, since = now, at = now } = incident
@@ -90,11 +95,11 @@ export function withFound(queue: Queue, incidents: readonly Incident[], now: num
     const telling = text.slice(0, TEXT_MAX)
     const isOpen = known !== undefined && known.isOver !== true
     const pauseMs = known?.isOver
-      ? Math.min(againMs, BACK_MS)
-      : LASTING.has(kind)
+      ? Math.min(againMs, REFIRE_DELAY_MS)
+      : ONGOING_KINDS.has(kind)
         ? REMIND_MS
         : kind === 'calendar'
-          ? Math.max(againMs, CALENDAR_MS)
+          ? Math.max(againMs, CALENDAR_REMIND_MS)
           : againMs
     if (known === undefined || (known.telling === undefined && at > known.at && now - known.at >= pauseMs)) {
       next[key] = {
@@ -105,7 +110,11 @@ export function withFound(queue: Queue, incidents: readonly Incident[], now: num
       continue
     }
     const unseenMs = at - (known.last ?? known.at)
-    if (!isOpen || unseenMs <= 0 || (LASTING.has(kind) && known.passed === undefined && unseenMs < RENEW_MS))
+    if (
+      !isOpen ||
+      unseenMs <= 0 ||
+      (ONGOING_KINDS.has(kind) && known.passed === undefined && unseenMs < RENEW_MS)
+    )
       continue
     const { passed: _, ...open } = known
     next[key] = { ...open, last: at, ...(known.telling === undefined ? {} : { telling }) }
@@ -117,22 +126,23 @@ export function withFound(queue: Queue, incidents: readonly Incident[], now: num
  * Applies the resolutions that `isResolved` confirms with evidence later than `since`. A reported incident gets a
  * resolution notice, and an unreported one is removed.
  */
-export async function withPassed(
+export async function withResolved(
   queue: Queue,
   now: number,
-  hasPassed: (key: string, kind: AlertKind, subject: string, since: number) => boolean | Promise<boolean>,
+  isResolved: (key: string, kind: AlertKind, subject: string, since: number) => boolean | Promise<boolean>,
 ): Promise<Queue> {
   const next: Record<string, Entry> = { ...queue }
   for (const [key, { telling, ...entry }] of Object.entries(queue)) {
     const { at, sent, passed, isOver, label, from = at, last = at } = entry
-    const [kind, subject] = incidentOf(key)
-    const isTold = telling === undefined || sent !== undefined
+    const [kind, subject] = parseIncidentKey(key)
+    const wasSent = telling === undefined || sent !== undefined
     // Only the affected node observes its disk and clock, so there is no need to wait for other nodes.
-    const isUnseen = kind === 'disk' || kind === 'clock' || (isTold && now - last >= STALE_MS)
-    const isEnding = (LASTING.has(kind) || kind === 'failed') && isOver !== true && label !== undefined
-    if (!isEnding || !isUnseen || now - (passed ?? 0) < RENEW_MS) continue
-    if (!(await hasPassed(key, kind, subject, kind === 'failed' ? last : from))) continue
-    if (isTold) next[key] = { ...entry, passed: now, at: passed === undefined ? now : at }
+    const isUnseen = kind === 'disk' || kind === 'clock' || (wasSent && now - last >= STALE_MS)
+    const isResolvable =
+      (ONGOING_KINDS.has(kind) || kind === 'failed') && isOver !== true && label !== undefined
+    if (!isResolvable || !isUnseen || now - (passed ?? 0) < RENEW_MS) continue
+    if (!(await isResolved(key, kind, subject, kind === 'failed' ? last : from))) continue
+    if (wasSent) next[key] = { ...entry, passed: now, at: passed === undefined ? now : at }
     else delete next[key]
   }
   return next
@@ -143,29 +153,32 @@ export function waitingIn(queue: Queue, now: number): { readonly waiting: Queue;
   const all = Object.entries(queue).filter(
     ([, { telling, passed = Number.NEGATIVE_INFINITY }]) => telling !== undefined || now - passed < STALE_MS,
   )
-  const gatheredAt = Math.min(...all.map(([, { at }]) => at)) + GATHER_MS
-  return { waiting: Object.fromEntries(all), dueAt: Math.max(gatheredAt, queue[TURN]?.at ?? 0) }
+  const gatheredAt = Math.min(...all.map(([, { at }]) => at)) + GROUP_WAIT_MS
+  return { waiting: Object.fromEntries(all), dueAt: Math.max(gatheredAt, queue[SEND_LEASE_KEY]?.at ?? 0) }
 }
 
-export function tellingOf([key, { telling, label = '', from = 0, last = 0 }]: [string, Entry]): Telling {
-  const [kind, subject] = incidentOf(key)
+export function pendingNoticeOf([key, { telling, label = '', from = 0, last = 0 }]: [
+  string,
+  Entry,
+]): PendingNotice {
+  const [kind, subject] = parseIncidentKey(key)
   if (telling !== undefined) return { kind, subject, label, text: telling }
-  return { kind, subject, label, text: overText(kind, label, last - from), isOver: true }
+  return { kind, subject, label, text: resolvedText(kind, label, last - from), isOver: true }
 }
 
 /** Returns the entries marked as sent. */
-export function toldOf(waiting: Queue, now: number): Queue {
-  const told = ({ telling, passed: _, ...rest }: Entry): Entry => ({
+export function markSent(waiting: Queue, now: number): Queue {
+  const asSent = ({ telling, passed: _, ...rest }: Entry): Entry => ({
     ...{ ...rest, at: now, sent: now },
     ...(telling === undefined ? { isOver: true } : {}),
   })
-  return Object.fromEntries(Object.entries(waiting).map(([key, entry]) => [key, told(entry)]))
+  return Object.fromEntries(Object.entries(waiting).map(([key, entry]) => [key, asSent(entry)]))
 }
 
 /** Merges the entries that this node has sent into the queue. */
-export function withTold(queue: Queue, told: Queue = {}): Queue {
+export function withSent(queue: Queue, sentEntries: Queue = {}): Queue {
   const next: Record<string, Entry> = { ...queue }
-  for (const [key, entry] of Object.entries(told)) {
+  for (const [key, entry] of Object.entries(sentEntries)) {
     const known = next[key]
     const isEnded = known?.isOver === true && known.at >= (entry.from ?? entry.at)
     const isNewer = known !== undefined && (known.from ?? known.at) > entry.at
@@ -175,7 +188,7 @@ export function withTold(queue: Queue, told: Queue = {}): Queue {
 }
 
 /** Returns the queue to store, limited to its newest entries, or undefined if nothing has changed. */
-export function changedFrom(stored: Queue, queue: Queue): Queue | undefined {
+export function queueToStore(stored: Queue, queue: Queue): Queue | undefined {
   const keys = Object.keys(queue)
   if (keys.length === Object.keys(stored).length && keys.every(key => queue[key] === stored[key]))
     return undefined
@@ -188,7 +201,7 @@ export function keyOf({ kind, subject }: Pick<Incident, 'kind' | 'subject'>): st
   return subject === '' ? kind : `${kind} ${subject}`
 }
 
-function incidentOf(key: string): [kind: AlertKind, subject: string] {
+function parseIncidentKey(key: string): [kind: AlertKind, subject: string] {
   const [kind = '', ...subject] = key.split(' ')
   return [kind as AlertKind, subject.join(' ')]
 }

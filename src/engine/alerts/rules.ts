@@ -6,14 +6,14 @@
  */
 
 import { shortNode } from '../../lib/text.ts'
-import { type Alert, type AlertKind, isTold } from '../../model/task/alert.ts'
-import { hangingReason, hangingTitle, subjectOf } from '../../model/task/hanging.ts'
+import { type Alert, type AlertKind, alertCoversKind } from '../../model/task/alert.ts'
+import { hangingKeyOf, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
-import { CopiesWatch } from '../../model/task/missing-copies.ts'
-import { type CalendarView, endingText } from '../../model/task/schedule/calendars/calendar.ts'
-import { roughLength } from '../../model/task/schedule/duration.ts'
+import { MissingReplicaMonitor } from '../../model/task/missing-copies.ts'
+import { type CalendarView, calendarExpiryWarning } from '../../model/task/schedule/calendars/calendar.ts'
+import { formatRoughDuration } from '../../model/task/schedule/duration.ts'
 import type { StatusView } from '../../model/task/views.ts'
-import type { FailureReader, RunTotals, TroubledTask } from '../events/events.ts'
+import type { FailureReader, ProblemTask, RunTotals } from '../events/events.ts'
 
 export interface Incident {
   readonly kind: AlertKind
@@ -31,7 +31,7 @@ export interface Incident {
   readonly at?: number
 }
 
-export interface Observed {
+export interface NodeObservation {
   readonly status: StatusView
   /** The name of this node. */
   readonly node: string
@@ -49,7 +49,7 @@ export interface Observed {
 }
 
 /** The failed or overdue runs since the last check, for one recurring task or for all one-off tasks of a handler. */
-interface Trouble {
+interface RunProblem {
   readonly handler: string
   readonly label: string
   count: number
@@ -61,142 +61,152 @@ interface Trouble {
 }
 
 /** Late runs are not reported for this long after startup, because the `outage` incident covers them. */
-const STARTING_MS = 120_000
+const STARTUP_GRACE_MS = 120_000
 /** Missing replicas are reported only after this time, so that a restart does not fire an alert. */
-const COPIES_MS = 120_000
+const MISSING_REPLICAS_DELAY_MS = 120_000
 /** The maximum number of subjects per kind. Further subjects are ignored until these have been reported. */
 const SUBJECTS_MAX = 100
 /** Overdue tasks are reported every few seconds. A task without a report for this long is no longer overdue. */
-const SEEN_MS = 30_000
+const OVERDUE_EXPIRY_MS = 30_000
 /** A stalled run is reported after this time, or after `neverRan` if that is shorter. */
 const HANGING_MS = 60_000
 /** A run that is blocked by a replay mismatch is reported after this time. */
-const HELD_MS = 30_000
+const MISMATCH_DELAY_MS = 30_000
 /** `dead` incidents are suppressed for this long after a failure, if the alert also reports `failed`. */
-const DEAD_MS = 600_000
+const DEAD_SUPPRESSION_MS = 600_000
 
 export class AlertRules implements FailureReader {
   readonly #now: () => number
-  readonly #failed = new Map<string, Trouble>()
-  readonly #overdue = new Map<string, Trouble>()
+  readonly #failed = new Map<string, RunProblem>()
+  readonly #overdue = new Map<string, RunProblem>()
   /** The incidents of tasks that are blocked by a failed dependency, by task ID. */
-  readonly #heldUp = new Map<string, Incident>()
+  readonly #blockedByDependency = new Map<string, Incident>()
   #failedAt = Number.NEGATIVE_INFINITY
   /** Each handler's start-delay histogram at the last check. */
   readonly #lags = new Map<string, Float64Array>()
-  #dead: number | undefined
-  #hasToldDead = false
-  readonly #copiesWatch = new CopiesWatch()
+  #deadBaseline: number | undefined
+  #hasReportedDead = false
+  readonly #copiesWatch = new MissingReplicaMonitor()
   /** Since when this node has been rejecting new tasks. */
-  #shutSince: number | undefined
+  #rejectingSince: number | undefined
   /** Since when each handler has had no worker. */
-  readonly #unserved = new Map<string, number>()
+  readonly #withoutWorkerSince = new Map<string, number>()
 
   constructor(now: () => number) {
     this.#now = now
   }
 
-  failed(task: TroubledTask, attempts: number, error: string, at = this.#now()): void {
+  failed(task: ProblemTask, attempts: number, error: string, at = this.#now()): void {
     this.#failedAt = Math.max(this.#failedAt, at)
-    const trouble = this.#troubleOf(this.#failed, task)
-    if (trouble === undefined) return
-    trouble.count++
-    trouble.task = task.id
-    trouble.text = `after ${attempts} ${attempts === 1 ? 'attempt' : 'attempts'}: ${error}`
-    trouble.seenAt = at
+    const problem = this.#problemOf(this.#failed, task)
+    if (problem === undefined) return
+    problem.count++
+    problem.task = task.id
+    problem.text = `after ${attempts} ${attempts === 1 ? 'attempt' : 'attempts'}: ${error}`
+    problem.seenAt = at
   }
 
   /** Records an overdue task that another node owns. */
-  overdue(task: TroubledTask, dueAt: number): void {
-    const trouble = this.#troubleOf(this.#overdue, task)
-    if (trouble === undefined) return
-    const isOlder = dueAt <= trouble.dueAt || this.#now() - trouble.seenAt > SEEN_MS
-    if (trouble.task !== task.id && !isOlder) return
-    Object.assign(trouble, { task: task.id, dueAt, seenAt: this.#now() })
+  overdue(task: ProblemTask, dueAt: number): void {
+    const problem = this.#problemOf(this.#overdue, task)
+    if (problem === undefined) return
+    const isOlder = dueAt <= problem.dueAt || this.#now() - problem.seenAt > OVERDUE_EXPIRY_MS
+    if (problem.task !== task.id && !isOlder) return
+    Object.assign(problem, { task: task.id, dueAt, seenAt: this.#now() })
   }
 
-  heldUp(task: string, handler: string, by: string, error: string): void {
+  blockedByDependency(task: string, handler: string, by: string, error: string): void {
     const text = `${task} is late because its dependency ${by} failed permanently: ${error}`
-    if (this.#heldUp.size < SUBJECTS_MAX)
-      this.#heldUp.set(task, { kind: 'late', subject: `${task}/when`, label: task, handler, task, text })
+    if (this.#blockedByDependency.size < SUBJECTS_MAX)
+      this.#blockedByDependency.set(task, {
+        kind: 'late',
+        subject: `${task}/when`,
+        label: task,
+        handler,
+        task,
+        text,
+      })
   }
 
-  #troubleOf(troubles: Map<string, Trouble>, task: TroubledTask): Trouble | undefined {
+  #problemOf(problems: Map<string, RunProblem>, task: ProblemTask): RunProblem | undefined {
     const { id, handler, recurring } = task
     const subject = recurring ? id : handler
-    let trouble = troubles.get(subject)
-    if (trouble === undefined && troubles.size < SUBJECTS_MAX) {
-      trouble = {
+    let problem = problems.get(subject)
+    if (problem === undefined && problems.size < SUBJECTS_MAX) {
+      problem = {
         ...{ handler, count: 0, task: id, text: '' },
         label: recurring ? (task.label?.() ?? id) : handler,
         dueAt: Number.POSITIVE_INFINITY,
         seenAt: this.#now(),
       }
-      troubles.set(subject, trouble)
+      problems.set(subject, problem)
     }
-    return trouble
+    return problem
   }
 
   /** Returns the alert's current incidents. Call `acknowledge` after evaluating all alerts. */
-  incidents(alert: Alert, observed: Observed): Incident[] {
+  incidents(alert: Alert, observed: NodeObservation): Incident[] {
     const { status, now } = observed
-    const isStarting = now - status.startedAt < STARTING_MS
+    const isStarting = now - status.startedAt < STARTUP_GRACE_MS
     const failures = this.#failures()
-    this.#shutSince = status.takesWork ? undefined : (this.#shutSince ?? now)
-    const since = this.#shutSince === undefined ? {} : { since: this.#shutSince }
+    this.#rejectingSince = status.takesWork ? undefined : (this.#rejectingSince ?? now)
+    const since = this.#rejectingSince === undefined ? {} : { since: this.#rejectingSince }
     const found = [
-      ...disk(alert, observed).map(each => ({ ...each, ...since })),
+      ...diskIncidents(alert, observed).map(each => ({ ...each, ...since })),
       ...hangingRuns(alert, status),
       ...heldRuns(status),
       ...calendars(observed),
       ...clock(alert, observed),
-      ...this.#copies(observed),
+      ...this.#missingReplicas(observed),
       ...(isStarting ? [] : [...this.#neverRan(alert, observed), ...this.#late(alert, observed)]),
-      ...this.#heldUp.values(),
+      ...this.#blockedByDependency.values(),
       ...failures,
       // Avoid reporting the same tasks as both failed and dead.
-      ...(alert.on.includes('failed') && now - this.#failedAt < DEAD_MS
+      ...(alert.on.includes('failed') && now - this.#failedAt < DEAD_SUPPRESSION_MS
         ? []
         : this.#deadTasks(alert, status)),
     ]
     const isWanted = ({ kind, handler }: Incident): boolean =>
-      isTold(kind, alert) &&
+      alertCoversKind(kind, alert) &&
       (handler === undefined || alert.handlers === undefined || alert.handlers.includes(handler))
     const wanted = found.filter(isWanted)
-    if (wanted.some(({ kind }) => kind === 'dead')) this.#hasToldDead = true
+    if (wanted.some(({ kind }) => kind === 'dead')) this.#hasReportedDead = true
     return wanted
   }
 
   /** Resets the collected incidents after a check. With `keepLate`, late runs carry over to the next check. */
-  took({ status, totals, now }: Observed, isLateLeft = false): void {
+  acknowledge({ status, totals, now }: NodeObservation, keepLate = false): void {
     this.#failed.clear()
-    if (!isLateLeft) this.#heldUp.clear()
-    if (!isLateLeft) for (const { name, lag } of totals) this.#lags.set(name, lag.counts.slice())
-    for (const [name, { seenAt }] of this.#overdue) if (now - seenAt > SEEN_MS) this.#overdue.delete(name)
+    if (!keepLate) this.#blockedByDependency.clear()
+    if (!keepLate) for (const { name, lag } of totals) this.#lags.set(name, lag.counts.slice())
+    for (const [name, { seenAt }] of this.#overdue)
+      if (now - seenAt > OVERDUE_EXPIRY_MS) this.#overdue.delete(name)
     const { dead } = status.tasks
     // After a report, the number of dead tasks must grow by the threshold again.
-    this.#dead = this.#hasToldDead ? dead : Math.min(this.#dead ?? dead, dead)
-    this.#hasToldDead = false
+    this.#deadBaseline = this.#hasReportedDead ? dead : Math.min(this.#deadBaseline ?? dead, dead)
+    this.#hasReportedDead = false
     const unserved = new Set(status.withoutWorker.map(({ name }) => name))
-    for (const name of this.#unserved.keys()) if (!unserved.has(name)) this.#unserved.delete(name)
-    for (const name of unserved) if (!this.#unserved.has(name)) this.#unserved.set(name, now)
+    for (const name of this.#withoutWorkerSince.keys())
+      if (!unserved.has(name)) this.#withoutWorkerSince.delete(name)
+    for (const name of unserved)
+      if (!this.#withoutWorkerSince.has(name)) this.#withoutWorkerSince.set(name, now)
   }
 
   #failures(): Incident[] {
     return [...this.#failed].map(([subject, { handler, label, count, text, seenAt: at }]) => {
       const times = count === 1 ? '' : ' more than once, most recently'
-      const told = {
+      const incident = {
         kind: 'failed',
         subject,
         label,
         ...{ handler, at },
         text: `${label} failed permanently${times} ${text}`,
       } as const
-      return subject === handler ? told : { ...told, task: subject }
+      return subject === handler ? incident : { ...incident, task: subject }
     })
   }
 
-  #late({ lateMs }: Alert, { totals, status }: Observed): Incident[] {
+  #late({ lateMs }: Alert, { totals, status }: NodeObservation): Incident[] {
     const incidents: Incident[] = []
     for (const { name, lag } of totals) {
       if (hasRate(status, name)) continue
@@ -205,28 +215,28 @@ export class AlertRules implements FailureReader {
       for (const [i, all] of lag.counts.entries())
         if ((lag.bounds[i - 1] ?? 0) >= lateMs) count += all - (before?.[i] ?? 0)
       if (count > 0) {
-        const text = `${count} ${count === 1 ? 'run' : 'runs'} of ${name} started more than ${roughLength(lateMs)} late`
+        const text = `${count} ${count === 1 ? 'run' : 'runs'} of ${name} started more than ${formatRoughDuration(lateMs)} late`
         incidents.push({ kind: 'late', subject: name, label: name, handler: name, text })
       }
     }
     return incidents
   }
 
-  #neverRan({ neverRanMs }: Alert, { status, now, frozenUntil = 0 }: Observed): Incident[] {
+  #neverRan({ neverRanMs }: Alert, { status, now, frozenUntil = 0 }: NodeObservation): Incident[] {
     if (now - frozenUntil < neverRanMs) return []
     const incidents: Incident[] = []
     for (const [subject, { handler, label, dueAt }] of this.#overdue) {
       if (now - dueAt < neverRanMs || hasRate(status, handler)) continue
-      const text = `${label} was due ${roughLength(now - dueAt)} ago and has not started`
+      const text = `${label} was due ${formatRoughDuration(now - dueAt)} ago and has not started`
       incidents.push({ kind: 'never-ran', subject, label, handler, text, since: dueAt })
     }
     // In a mesh, other replicas report overdue tasks. A single node must detect missing workers itself.
     if ((status.mesh?.stores.length ?? 1) > 1) return incidents
     for (const { name, waiting } of status.withoutWorker) {
-      const since = this.#unserved.get(name)
+      const since = this.#withoutWorkerSince.get(name)
       if (since === undefined || now - since < neverRanMs) continue
       const runs = waiting === 1 ? '1 run has' : `${waiting} runs have`
-      const text = `no process has a handler "${name}": ${runs} waited for ${roughLength(now - since)}`
+      const text = `no process has a handler "${name}": ${runs} waited for ${formatRoughDuration(now - since)}`
       const about = { subject: name, label: name, handler: name }
       incidents.push({ kind: 'never-ran', ...about, text, since })
     }
@@ -234,20 +244,20 @@ export class AlertRules implements FailureReader {
   }
 
   #deadTasks({ dead }: Alert, { tasks }: StatusView): Incident[] {
-    const more = tasks.dead - (this.#dead ?? tasks.dead)
+    const more = tasks.dead - (this.#deadBaseline ?? tasks.dead)
     if (more < dead) return []
     const text = `${more} more tasks have failed permanently (${tasks.dead} dead tasks in total). List them with \`carillon ls --state dead\``
     return [{ kind: 'dead', subject: '', label: '', text }]
   }
 
-  #copies({ status, now, nameOf = shortNode }: Observed): Incident[] {
-    const missing = this.#copiesWatch.look(status.mesh, now)
-    if (missing === undefined || missing.forMs < COPIES_MS) return []
+  #missingReplicas({ status, now, nameOf = shortNode }: NodeObservation): Incident[] {
+    const missing = this.#copiesWatch.check(status.mesh, now)
+    if (missing === undefined || missing.forMs < MISSING_REPLICAS_DELAY_MS) return []
     const away = missing.away.map(({ node }) => nameOf(node))
     const text =
       away.length === 0
         ? missing.text
-        : `${away.slice(0, 5).join(', ')} ${away.length === 1 ? 'has' : 'have'} been unreachable for ${roughLength(missing.forMs)}, so ${missing.text}`
+        : `${away.slice(0, 5).join(', ')} ${away.length === 1 ? 'has' : 'have'} been unreachable for ${formatRoughDuration(missing.forMs)}, so ${missing.text}`
     return [{ kind: 'copies', subject: '', label: 'all tasks', text }]
   }
 }
@@ -261,7 +271,11 @@ function hasRate({ limits = [] }: StatusView, handler: string): boolean {
  * Whether this node can confirm that an incident it no longer sees is resolved. Only the affected node can do so for
  * its disk and clock.
  */
-export function isWell(kind: AlertKind, subject: string, { status, node, isCutOff }: Observed): boolean {
+export function canConfirmResolved(
+  kind: AlertKind,
+  subject: string,
+  { status, node, isCutOff }: NodeObservation,
+): boolean {
   const { mesh } = status
   const others = (mesh?.stores ?? []).filter(({ state, node: each }) => state === 'live' && each !== node)
   switch (kind) {
@@ -291,14 +305,14 @@ function hangingRuns({ neverRanMs }: Alert, { hanging = [], now }: StatusView): 
     .map(each => {
       const text = `${hangingTitle(each, now, clock)}; ${hangingReason(each, now, clock)}`
       const { label, name: handler, task, startedAt: since } = each
-      return { kind: 'never-ran', subject: subjectOf(each), label, handler, task, text, since }
+      return { kind: 'never-ran', subject: hangingKeyOf(each), label, handler, task, text, since }
     })
 }
 
 /** Reports replay mismatches after a delay, because a rolling deploy can block a run briefly. */
 function heldRuns({ held = [], now }: StatusView): Incident[] {
   return held
-    .filter(({ since }) => now - since >= HELD_MS)
+    .filter(({ since }) => now - since >= MISMATCH_DELAY_MS)
     .map(each => {
       const { name, since, run } = each
       const text = `${heldTitle(each)}. To resume, ${heldAdvice(run)}`
@@ -310,10 +324,10 @@ function heldRuns({ held = [], now }: StatusView): Incident[] {
  * Reports missing and expiring calendars. These incidents last for weeks, so their time is rounded to limit queue
  * writes to one per hour.
  */
-function calendars({ calendars: all = [], awaited = [], now }: Observed): Incident[] {
+function calendars({ calendars: all = [], awaited = [], now }: NodeObservation): Incident[] {
   const seen = { kind: 'calendar', label: '', at: Math.floor(now / 3_600_000) * 3_600_000 } as const
   const ending = all.flatMap(calendar => {
-    const text = endingText(calendar, now)
+    const text = calendarExpiryWarning(calendar, now)
     return text === undefined ? [] : [{ ...seen, subject: calendar.name, text }]
   })
   const missing = awaited.map(({ name, task }) => {
@@ -323,25 +337,28 @@ function calendars({ calendars: all = [], awaited = [], now }: Observed): Incide
   return [...missing, ...ending]
 }
 
-function disk({ freeBytes }: Alert, { status, node, nameOf = shortNode, isCutOff }: Observed): Incident[] {
+function diskIncidents(
+  { freeBytes }: Alert,
+  { status, node, nameOf = shortNode, isCutOff }: NodeObservation,
+): Incident[] {
   const { freeBytes: free, takesWork, refusal } = status
   const isLow = free !== null && free < freeBytes
   if (!isLow && takesWork) return []
   // All nodes share the database, so the incident has no node as its subject.
   if (isCutOff === true) {
-    const text = `the database is unreachable, so new tasks are rejected: ${whyOf(refusal)}`
+    const text = `the database is unreachable, so new tasks are rejected: ${rejectionCause(refusal)}`
     return [{ kind: 'disk', subject: '', label: 'the database', text }]
   }
   const label = nameOf(node)
   const space = free === null ? '' : `${Math.round(free / 2 ** 20)} MiB of disk space is free`
   const text = takesWork
     ? `${label}: only ${space}`
-    : `${label} is rejecting new tasks: ${isLow && refusal === undefined ? space : whyOf(refusal)}`
+    : `${label} is rejecting new tasks: ${isLow && refusal === undefined ? space : rejectionCause(refusal)}`
   return [{ kind: 'disk', subject: node, label, text }]
 }
 
 /** Extracts the cause from the rejection message that callers receive. */
-function whyOf(refusal = 'its storage is full'): string {
+function rejectionCause(refusal = 'its storage is full'): string {
   return refusal.replace(/^New tasks are rejected until storage recovers: /, '')
 }
 
@@ -349,18 +366,18 @@ function whyOf(refusal = 'its storage is full'): string {
  * Compares this node's clock with the median. With only two nodes, either clock could be wrong, so the node with the
  * lower name reports.
  */
-function clock({ skewMs }: Alert, { status, node, nameOf = shortNode }: Observed): Incident[] {
+function clock({ skewMs }: Alert, { status, node, nameOf = shortNode }: NodeObservation): Incident[] {
   const others = (status.mesh?.stores ?? []).filter(each => each.node !== node && each.skewMs !== null)
   const first = others[0]
   if (first === undefined || (others.length === 1 && first.node < node)) return []
   const skews = [0, ...others.map(each => each.skewMs as number)].sort((a, b) => a - b)
   const off = others.length === 1 ? (first.skewMs as number) : (skews[skews.length >> 1] as number)
   if (Math.abs(off) < skewMs) return []
-  const how = `${roughLength(Math.abs(off))} ${off > 0 ? 'behind' : 'ahead of'}`
+  const how = `${formatRoughDuration(Math.abs(off))} ${off > 0 ? 'behind' : 'ahead of'}`
   const label = nameOf(node)
   const text =
     others.length === 1
-      ? `the clocks of ${label} and ${nameOf(first.node)} are ${roughLength(Math.abs(off))} apart`
+      ? `the clocks of ${label} and ${nameOf(first.node)} are ${formatRoughDuration(Math.abs(off))} apart`
       : `the clock of ${label} is ${how} the other nodes`
   return [{ kind: 'clock', subject: node, label, text }]
 }
@@ -370,10 +387,10 @@ function clock({ skewMs }: Alert, { status, node, nameOf = shortNode }: Observed
 // the mesh has been up.
 
 /** An outage is reported only if all nodes started within this time. */
-const STARTED_MS = 900_000
+const OUTAGE_WINDOW_MS = 900_000
 /** The minimum and maximum time that the report waits for the nodes to catch up. */
-const SETTLED_MS = 30_000
-const PATIENCE_MS = 600_000
+const CATCH_UP_MS_MIN = 30_000
+const CATCH_UP_MS_MAX = 600_000
 /** Missed occurrences within a shorter downtime count as a restart, not an outage. */
 const RESTART_MS = 60_000
 
@@ -384,15 +401,15 @@ export function upSinceOf(all: readonly StatusView[]): number {
 
 /** Returns the outage incident, 'none' if there was no outage, or undefined if it is too early to tell. */
 export function outageOf(
-  { status, now }: Observed,
+  { status, now }: NodeObservation,
   others: readonly StatusView[],
 ): Incident | 'none' | undefined {
   const all = [status, ...others]
-  if (all.some(({ startedAt }) => now - startedAt > STARTED_MS)) return 'none'
+  if (all.some(({ startedAt }) => now - startedAt > OUTAGE_WINDOW_MS)) return 'none'
   if (upSinceOf(all) < Math.min(...all.map(({ startedAt }) => startedAt))) return 'none'
   const upMs = Math.min(...all.map(({ startedAt }) => now - startedAt))
   const isBusy = all.some(({ runs }) => runs.queued > 0)
-  if (upMs < SETTLED_MS || (isBusy && upMs < PATIENCE_MS)) return undefined
+  if (upMs < CATCH_UP_MS_MIN || (isBusy && upMs < CATCH_UP_MS_MAX)) return undefined
   const missed = sumOf(all, ({ counters }) => counters.missed)
   const late = sumOf(all, ({ counters }) => counters.late ?? 0)
   const missedMs = Math.max(...all.map(({ counters }) => counters.missedMs ?? RESTART_MS))
@@ -402,7 +419,7 @@ export function outageOf(
   const caught =
     late === 0
       ? ''
-      : `${late} ${late === 1 ? 'run was' : 'runs were'} caught up, up to ${roughLength(latest)} late`
+      : `${late} ${late === 1 ? 'run was' : 'runs were'} caught up, up to ${formatRoughDuration(latest)} late`
   const passed =
     missed === 0 ? '' : `${missed} ${missed === 1 ? 'occurrence was' : 'occurrences were'} missed`
   const waiting = sumOf(all, ({ runs }) => runs.queued)

@@ -3,14 +3,14 @@
  * and the dispatcher sends them to workers.
  */
 
-import { isPassing } from '../../errors.ts'
-import type { CallAnswers, CallRequest } from '../../model/wire/calls.ts'
+import { isTransientStoreError } from '../../errors.ts'
+import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import { Dispatcher } from '../dispatch/dispatcher.ts'
 import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
 import { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
 import { Limits } from '../limits/limits.ts'
 import type { InternalCalls } from '../mesh/peers/internal-calls.ts'
-import { KnownCalendars } from '../requests/calendars.ts'
+import { CalendarCache } from '../requests/calendars.ts'
 import { Freeze, RUNS_NAMED_MAX } from '../requests/freeze.ts'
 import type { ResultCalls } from '../requests/results.ts'
 import type { Settings } from '../requests/settings.ts'
@@ -24,7 +24,7 @@ import { RecordCache } from '../runs/record-cache.ts'
 import { Recovery } from '../runs/recovery.ts'
 import type { AttemptEvent } from '../runs/strict/report.ts'
 import { Takeover } from '../runs/takeover.ts'
-import { writeSeats } from '../store/meta.ts'
+import { writeRegistrations } from '../store/meta.ts'
 import { RecordTimers } from '../timers/record-timers.ts'
 import type { EngineBase } from './base.ts'
 
@@ -41,7 +41,7 @@ interface ExecutionHost extends EngineBase {
 
 export class Execution implements LifecycleHost {
   readonly freeze: Freeze
-  readonly calendars: KnownCalendars
+  readonly calendars: CalendarCache
   readonly lifecycle: Lifecycle
   readonly recordTimers: RecordTimers<LiveRun>
   readonly recordCache: RecordCache
@@ -54,14 +54,14 @@ export class Execution implements LifecycleHost {
   readonly clockRewind: ClockRewind
   readonly reconciliation: Reconciliation
   /** The latest write of the client registrations. Shutdown waits for it. */
-  seatsWritten: Promise<unknown> | undefined
+  registrationsWritten: Promise<unknown> | undefined
   readonly #engine: ExecutionHost
 
   constructor(engine: ExecutionHost, context: EngineContext) {
     this.#engine = engine
     const { options } = engine
     this.freeze = this.#createFreeze(context)
-    this.calendars = new KnownCalendars({ clock: context.clock, settings: () => engine.requests.settings })
+    this.calendars = new CalendarCache({ clock: context.clock, settings: () => engine.requests.settings })
     const lifecycle = new Lifecycle(options.lifecycle, { ...context, host: this })
     this.lifecycle = lifecycle
     this.recordTimers = this.#createTimers(context)
@@ -88,7 +88,7 @@ export class Execution implements LifecycleHost {
     return this.#engine.mesh?.strictRuns.handover.diverts(run, event, fence) === true
   }
 
-  sendSteps(request: CallRequest<'remote-steps'>): Promise<CallAnswers['remote-steps']> {
+  sendSteps(request: CallRequest<'remote-steps'>): Promise<CallResponses['remote-steps']> {
     return this.#engine.requests.internalCalls.ask<'remote-steps'>(request)
   }
 
@@ -119,7 +119,10 @@ export class Execution implements LifecycleHost {
         const own = this.running()
         return {
           // A client may hold attempts that no engine knows of yet. They count as one attempt.
-          atWorkers: Math.max(dispatcher.runningHere, Number(dispatcher.rollCall.isAnyUncounted)),
+          atWorkers: Math.max(
+            dispatcher.runningHere,
+            Number(dispatcher.reconciler.mayHaveAnyUntrackedAttempts),
+          ),
           handedOut: dispatcher.counts().running - (dispatcher.runningRuns().length - own.length),
           runs: own.slice(0, RUNS_NAMED_MAX).map(run => this.lifecycle.runId(run)),
         }
@@ -134,9 +137,9 @@ export class Execution implements LifecycleHost {
         turns.setNow(now)
         this.lifecycle.settle(record)
       },
-      slept: now => {
-        this.freeze.look()
-        this.recordCache.takeBacklog()
+      onWakeEnd: now => {
+        this.freeze.refresh()
+        this.recordCache.drainBacklog()
         this.recordCache.advance(now)
         storage.housekeep(now)
       },
@@ -176,8 +179,8 @@ export class Execution implements LifecycleHost {
     return new Limits({
       ...context,
       mesh: () => this.#engine.mesh?.forLimits,
-      ready: (handler, tenant) => this.dispatcher.bringBack(handler, tenant === '' ? undefined : tenant),
-      isUncounted: handler => this.dispatcher.rollCall.isUncounted(handler),
+      ready: (handler, tenant) => this.dispatcher.unthrottle(handler, tenant === '' ? undefined : tenant),
+      isUncounted: handler => this.dispatcher.reconciler.mayHaveUntrackedAttempts(handler),
     })
   }
 
@@ -200,18 +203,18 @@ export class Execution implements LifecycleHost {
       // Both gates journal the start of the run, so the dispatcher checks the limits first.
       gates: [recovery, lifecycle.claimGate],
       limits,
-      leaving: {
-        nameOf: (run: LiveRun) => this.takeover.nameOf(run),
-        offered: () => this.takeover.restartLost(),
-        kept: (question, attempts) => forwardedRuns.kept(question, attempts),
-        seatsChanged: seats => {
-          this.seatsWritten = writeSeats(store.shared, seats).catch(
-            error => isPassing(error) || failed(error),
+      recoveryHost: {
+        nameOf: (run: LiveRun) => this.takeover.attemptNameOf(run),
+        onAttemptsReported: () => this.takeover.restartLost(),
+        relayAttemptList: (question, attempts) => forwardedRuns.relayAttemptList(question, attempts),
+        onRegistrationsChanged: seats => {
+          this.registrationsWritten = writeRegistrations(store.shared, seats).catch(
+            error => isTransientStoreError(error) || failed(error),
           )
         },
       },
       handlerChanged: name => lifecycle.steps.held.handlerChanged(name),
-      refused: (run: LiveRun) => recovery.refused(run),
+      onRejected: (run: LiveRun) => recovery.onRejected(run),
     })
   }
 
@@ -220,7 +223,7 @@ export class Execution implements LifecycleHost {
       ...context,
       lifecycle: this.lifecycle,
       dispatcher: this.dispatcher,
-      rollCall: this.dispatcher.rollCall,
+      reconciler: this.dispatcher.reconciler,
       recordCache: this.recordCache,
       possibleStarts: this.recovery.possibleStarts,
       running: this.running,

@@ -73,7 +73,7 @@ export class Requests {
       lifecycle,
       order: this.#order,
       refusal: () => this.#engine.writeRefusal,
-      queueRefusal: ({ name, tenant }) => limits.refusalOf(name, tenant, waitingOf),
+      queueRefusal: ({ name, tenant }) => limits.rejectionOf(name, tenant, waitingOf),
       stampOf: definition => orderedTasks.stampOf(definition),
     })
   }
@@ -95,9 +95,9 @@ export class Requests {
       mesh: () => engine.mesh,
       addresses: () => engine.mesh?.addresses() ?? [],
       rearm: record => recordCache.rearm(record),
-      before: record => recordCache.orderedTasks.before(record),
-      permits: request => limits.hear(request),
-      waitsFor: (handler, tenant) => limits.waitsFor(handler, tenant),
+      before: record => recordCache.orderedTasks.blockedBy(record),
+      permits: request => limits.receive(request),
+      waitsFor: (handler, tenant) => limits.blockedReason(handler, tenant),
       otherTasks: {
         clock: context.clock,
         task: async id => (await this.internalCalls.ask<'task'>({ method: 'task', id })).task,
@@ -105,7 +105,7 @@ export class Requests {
       },
       settingChanged: name => this.settings.changed(name),
       watchSetting: (name, hash, waitMs) => this.settings.when(name, hash, waitMs),
-      watch: request => this.meshEvents.watching.when(request),
+      watch: request => this.meshEvents.feed.poll(request),
     })
   }
 
@@ -116,19 +116,20 @@ export class Requests {
       running,
       owns: range => ownership().owns(range),
       runId: run => lifecycle.runId(run),
-      ask: async (id, known) => (await this.internalCalls.ask<'news'>({ method: 'news', id, known })).news,
-      tell: (run, bytes) => dispatcher.news(run, bytes),
+      fetchUpdate: async (id, known) =>
+        (await this.internalCalls.ask<'news'>({ method: 'news', id, known })).news,
+      sendUpdate: (run, bytes) => dispatcher.sendStepUpdate(run, bytes),
     })
   }
 
   #createSettings({ clock }: EngineContext): Settings {
     return new Settings({
       clock,
-      ask: request => this.internalCalls.ask(request),
-      bringBack: (id, joins) => this.internalCalls.change({ method: 'change-setting', id, joins }),
+      fetch: request => this.internalCalls.ask(request),
+      repairOwner: (id, joins) => this.internalCalls.change({ method: 'change-setting', id, joins }),
       isShared: () => this.#engine.mesh !== undefined,
       listen: () => this.meshEvents.watchSettings(),
-      tell: name => this.meshEvents.tellOfSetting(name),
+      publishChange: name => this.meshEvents.announceSettingChange(name),
     })
   }
 
@@ -145,7 +146,7 @@ export class Requests {
         const record = context.store.peek(id)
         return record === 'absent' ? undefined : record
       },
-      settingChanged: name => this.settings.heard(name),
+      settingChanged: name => this.settings.receiveNotification(name),
     })
   }
 }

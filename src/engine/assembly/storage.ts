@@ -1,6 +1,6 @@
 /** Step 1 of the engine's assembly: the task store, its commit log and the disk space monitor. */
 
-import { SpaceWatch } from '../disk-space.ts'
+import { DiskSpaceMonitor } from '../disk-space.ts'
 import { LocalLog } from '../runs/commit-log.ts'
 import { LiveRun } from '../runs/live-run.ts'
 import { TaskStore, type TaskStoreHost } from '../store/task-store.ts'
@@ -14,7 +14,7 @@ interface StorageHost extends EngineBase {
 
 export class Storage {
   readonly store: TaskStore<LiveRun>
-  readonly space: SpaceWatch
+  readonly space: DiskSpaceMonitor
   /** The commit log of a standalone node. */
   readonly localLog = new LocalLog(callback => this.store.afterSync(callback))
   readonly #engine: StorageHost
@@ -23,7 +23,7 @@ export class Storage {
   constructor(engine: StorageHost) {
     const { ports, options, clock, events } = engine
     this.#engine = engine
-    this.space = new SpaceWatch(options, () => ports.store.space(), events)
+    this.space = new DiskSpaceMonitor(options, () => ports.store.space(), events)
     this.store = new TaskStore(
       { store: ports.store, clock, random: ports.random },
       { ...options.store, replicated: ports.network !== undefined },
@@ -37,23 +37,23 @@ export class Storage {
       return
     this.#housekeepingAt = now
     this.store.history.sweep(now)
-    this.store.history.past?.sweep(now)
+    this.store.history.runHistory?.sweep(now)
     this.store.journal.closeIdle()
-    this.space.look().catch((error: unknown) => this.#engine.failed(error))
+    this.space.check().catch((error: unknown) => this.#engine.failed(error))
   }
 }
 
 /** Routes the store's notifications to the higher layers, which the store cannot import. */
-function storeHost(engine: StorageHost, space: SpaceWatch): TaskStoreHost<LiveRun> {
+function storeHost(engine: StorageHost, space: DiskSpaceMonitor): TaskStoreHost<LiveRun> {
   return {
     node: engine.ports.network?.self,
     makeRun: (record, instant, manual) => new LiveRun(record, instant, manual),
-    full: why => space.writesWait(why),
+    full: why => space.setWriteError(why),
     failed: error => engine.failed(error),
     requestTurnEnd: engine.turns.requestTurnEnd,
 
     // Eviction
-    holds: record => engine.execution.recordCache.holds(record),
+    holds: record => engine.execution.recordCache.mustStayInMemory(record),
     evicted: record => engine.execution.recordCache.evicted(record),
     evictedDead: taskId => engine.execution.lifecycle.expiry.evictDead(taskId),
 
@@ -68,7 +68,8 @@ function storeHost(engine: StorageHost, space: SpaceWatch): TaskStoreHost<LiveRu
     rangeStates: () => engine.mesh?.ranges.replication?.states() ?? [],
     keepsEnds: () => engine.mesh?.ranges.contact.mayHaveSecondQuorum === true,
     hasSpares: () => engine.mesh?.ranges.contact.hasSpares === true,
-    unreadable: (range, actor, n) => engine.mesh?.ranges.replica(range)?.remoteChanges.unreadable(actor, n),
+    unreadable: (range, actor, n) =>
+      engine.mesh?.ranges.replica(range)?.remoteChanges.markUnreadable(actor, n),
     dropped: (range, life) => engine.mesh?.ranges.replica(range)?.dropped(life),
 
     // Consensus

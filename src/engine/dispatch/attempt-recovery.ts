@@ -1,11 +1,11 @@
 /** Lets running attempts survive the loss of a connection or an engine. See docs/internals/failover.md. */
 
-import { parseKept, type Question } from '../../model/wire/roll-call.ts'
+import { type AttemptQuery, parseReportedAttempts } from '../../model/wire/roll-call.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
-import type { StoredSeat } from '../store/meta.ts'
+import type { StoredRegistration } from '../store/meta.ts'
 import type { DueRun } from './due-run.ts'
 import type { InFlightAttempts } from './in-flight-attempts.ts'
-import { LEFT_MS, type RollCall } from './roll-call.ts'
+import { ATTEMPT_REPORT_TIMEOUT_MS, type AttemptReconciler } from './roll-call.ts'
 import type { Attempt, WorkerConnection } from './worker-connection.ts'
 import type { Workers } from './workers.ts'
 
@@ -14,20 +14,20 @@ export interface RecoveryHost<R extends DueRun> {
   /** Returns the identifier of the run's current attempt (see `attemptName`). This engine must own the run. */
   nameOf(run: R): string
   /** Called after workers have reported attempts that they still hold. */
-  offered(): void
+  onAttemptsReported(): void
   /** Relays a client's list of attempts to the engine that requested it. */
-  kept(question: Question, attempts: string): void
-  seatsChanged(seats: readonly StoredSeat[]): void
+  relayAttemptList(query: AttemptQuery, attempts: string): void
+  onRegistrationsChanged(seats: readonly StoredRegistration[]): void
 }
 
 interface RecoveryParts<R extends DueRun> {
   readonly clock: Clock
   readonly workers: Workers<R>
-  readonly rollCall: RollCall<R>
+  readonly reconciler: AttemptReconciler<R>
   readonly attempts: Pick<InFlightAttempts<R>, 'lose' | 'transfer' | 'untrack' | 'releasePermit'>
   readonly host: RecoveryHost<R> | undefined
   /** Called when the worker's handlers are no longer available. */
-  gone(connection: WorkerConnection<R>): void
+  onWorkerGone(connection: WorkerConnection<R>): void
 }
 
 export class AttemptRecovery<R extends DueRun> {
@@ -47,15 +47,15 @@ export class AttemptRecovery<R extends DueRun> {
    * Handles a remote worker's list of detached attempts. If `isLeaving`, the worker retains them for this engine's
    * successor. Otherwise, this engine's predecessor started them.
    */
-  left(connection: WorkerConnection<R>, names: ReadonlySet<string>, isLeaving: boolean): void {
+  onDetachedAttempts(connection: WorkerConnection<R>, names: ReadonlySet<string>, isLeaving: boolean): void {
     const { host } = this.#parts
     if (host === undefined) return
     if (!isLeaving) {
-      this.#parts.rollCall.named(connection, names)
-      return host.offered()
+      this.#parts.reconciler.recordNodeAttempts(connection, names)
+      return host.onAttemptsReported()
     }
     for (const attempt of [...connection.attempts.values()]) {
-      const { run, over, handle } = attempt
+      const { run, endedLabel: over, handle } = attempt
       if (over !== undefined || run.isForwarded || !names.has(host.nameOf(run))) continue
       connection.detach(attempt)
       this.#parts.attempts.releasePermit(handle, true)
@@ -64,23 +64,25 @@ export class AttemptRecovery<R extends DueRun> {
   }
 
   /** Handles a client's list of the attempts that it still holds. */
-  kept(via: WorkerConnection<R>, question: Question, attempts: string): void {
+  onAttemptList(via: WorkerConnection<R>, query: AttemptQuery, attempts: string): void {
     const { host } = this.#parts
-    if (question.asker !== '') return host?.kept(question, attempts)
-    if (!this.#parts.rollCall.answered(via, question, parseKept(attempts))) return
+    if (query.asker !== '') return host?.relayAttemptList(query, attempts)
+    if (!this.#parts.reconciler.recordResponse(via, query, parseReportedAttempts(attempts))) return
     for (const holder of [...this.#parts.workers])
-      if (holder.seats.some(({ worker }) => worker === question.worker))
+      if (holder.registrations.some(({ worker }) => worker === query.worker))
         for (const attempt of [...holder.attempts.values()]) this.#move(attempt, false)
-    host?.offered()
+    host?.onAttemptsReported()
   }
 
-  closed(connection: WorkerConnection<R>, death?: string): void {
-    const { seats, isRemote } = connection
-    this.#parts.rollCall.doubt(isRemote ? undefined : seats)
+  onClosed(connection: WorkerConnection<R>, death?: string): void {
+    const { registrations: seats, isRemote } = connection
+    this.#parts.reconciler.requery(isRemote ? undefined : seats)
     if (seats.length === 0 || this.#stopped) return this.#remove(connection, death)
     this.#disconnected.set(
       connection,
-      this.#parts.clock.setTimer(LEFT_MS, () => this.#disconnected.set(connection, undefined)),
+      this.#parts.clock.setTimer(ATTEMPT_REPORT_TIMEOUT_MS, () =>
+        this.#disconnected.set(connection, undefined),
+      ),
     )
     const handlers = new Set(seats.flatMap(seat => seat.handlers))
     for (const attempt of [...connection.attempts.values()]) {
@@ -90,16 +92,18 @@ export class AttemptRecovery<R extends DueRun> {
       this.#parts.attempts.lose(attempt, death)
       connection.detach(attempt)
     }
-    this.#parts.gone(connection)
+    this.#parts.onWorkerGone(connection)
   }
 
   /** Removes closed connections whose clients have reconnected or timed out. Forwarded runs also wait until their owners have reached the client. */
   flush(): void {
     if (this.#disconnected.size === 0) return
     for (const [connection, timer] of this.#disconnected) {
-      const isForOthers = ({ run, over }: Attempt<R>): boolean => run.isForwarded && over === undefined
-      const isHeard = this.#parts.rollCall.haveAnswered(connection.seats)
-      if (timer !== undefined && (!isHeard || [...connection.attempts.values()].some(isForOthers))) continue
+      const isLiveForwarded = ({ run, endedLabel: over }: Attempt<R>): boolean =>
+        run.isForwarded && over === undefined
+      const haveResponded = this.#parts.reconciler.haveResponded(connection.registrations)
+      if (timer !== undefined && (!haveResponded || [...connection.attempts.values()].some(isLiveForwarded)))
+        continue
       timer?.cancel()
       this.#disconnected.delete(connection)
       this.#remove(connection)
@@ -117,7 +121,7 @@ export class AttemptRecovery<R extends DueRun> {
     for (const attempt of connection.attempts.values())
       if (!this.#move(attempt, true)) this.#parts.attempts.lose(attempt, death)
     this.#parts.workers.remove(connection)
-    this.#parts.gone(connection)
+    this.#parts.onWorkerGone(connection)
     connection.clear()
   }
 
@@ -128,9 +132,14 @@ export class AttemptRecovery<R extends DueRun> {
   #move(attempt: Attempt<R>, isLast: boolean): boolean {
     const { run, credit } = attempt
     const { host } = this.#parts
-    if (this.#parts.rollCall.isEmpty || host === undefined || run.isForwarded || attempt.over !== undefined)
+    if (
+      this.#parts.reconciler.isEmpty ||
+      host === undefined ||
+      run.isForwarded ||
+      attempt.endedLabel !== undefined
+    )
       return false
-    const { via, state, client } = this.#parts.rollCall.take(host.nameOf(run), isLast) ?? {}
+    const { via, state, client } = this.#parts.reconciler.take(host.nameOf(run), isLast) ?? {}
     const to = via?.credits.get(run.name)
     const isThere = via === credit.worker && (state === 'held' || !via.isOpen)
     if (to === undefined || client === undefined || isThere) return false

@@ -10,7 +10,13 @@
 import type { ByteWriter } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
 import { MESSAGE } from '../../model/wire/frame.ts'
-import { asksForPieces, decodeNews, isCleanUpIn, numberOf, saidLater } from '../../model/wire/steps.ts'
+import {
+  advanceSenderClock,
+  decodeStepUpdate,
+  isCleanUpIn,
+  messageNumberOf,
+  requestsChunks,
+} from '../../model/wire/steps.ts'
 import {
   attemptName,
   type OutcomeMessage,
@@ -19,7 +25,7 @@ import {
 } from '../../model/wire/worker-protocol.ts'
 import { LINES_CHARS_MAX } from '../store/history/attempt-notes.ts'
 
-interface Said {
+interface BufferedStepMessage {
   readonly bytes: Uint8Array
   /** When the message was buffered, in monotonic ms. */
   readonly at: number
@@ -32,7 +38,7 @@ export class AttemptReports {
    */
   startedAt = 0
   progress: string | undefined
-  #steps: Said[] = []
+  #steps: BufferedStepMessage[] = []
   /** The most recent log lines. The buffer holds at least as many as an owner retains. */
   #lines: Deque<string> | undefined
   #chars = 0
@@ -53,25 +59,28 @@ export class AttemptReports {
   }
 
   /** Buffers a step message from the handler. `now` is in monotonic ms. */
-  said(bytes: Uint8Array, now: number): void {
+  addStepMessage(bytes: Uint8Array, now: number): void {
     this.#steps.push({ bytes, at: now })
   }
 
   /** Drops the buffered step messages that this update from the owner acknowledges. */
-  heard(news: Uint8Array): void {
+  acknowledgeSteps(update: Uint8Array): void {
     if (this.#steps.length === 0) return
-    const { committed, fetched } = decodeNews(news)
-    const asked = fetched === undefined ? -1 : this.#steps.findIndex(({ bytes }) => asksForPieces(bytes))
-    if (asked >= 0) this.#steps.splice(asked, 1)
-    const last = this.#steps.findLastIndex(({ bytes }) => numberOf(bytes) > 0 && numberOf(bytes) <= committed)
-    this.#steps = this.#steps.filter(({ bytes }, at) => at > last || asksForPieces(bytes))
+    const { committed, fetched } = decodeStepUpdate(update)
+    const fetchIndex =
+      fetched === undefined ? -1 : this.#steps.findIndex(({ bytes }) => requestsChunks(bytes))
+    if (fetchIndex >= 0) this.#steps.splice(fetchIndex, 1)
+    const last = this.#steps.findLastIndex(
+      ({ bytes }) => messageNumberOf(bytes) > 0 && messageNumberOf(bytes) <= committed,
+    )
+    this.#steps = this.#steps.filter(({ bytes }, at) => at > last || requestsChunks(bytes))
   }
 
   /**
    * Writes the buffered reports as protocol messages, skipping the `linesReceived` log lines that the engine already
    * has.
    */
-  replay(out: ByteWriter, handle: number, now: number, linesHeard = 0): void {
+  replay(out: ByteWriter, handle: number, now: number, linesReceived = 0): void {
     const head = (type: number): ByteWriter => {
       out.u8(type)
       out.varuint(handle)
@@ -79,15 +88,15 @@ export class AttemptReports {
     }
     if (this.startedAt > 0) writeStarted(out, handle, this.startedAt)
     if (this.progress !== undefined) head(MESSAGE.progress).utf8(this.progress)
-    this.#firstLine = Math.max(linesHeard === 0 ? 0 : this.#firstLine, this.#dropped - linesHeard)
-    const unheard = [...(this.#lines ?? [])].slice(this.#firstLine + linesHeard - this.#dropped)
-    for (const json of unheard) head(MESSAGE.log).utf8(json)
-    for (const { bytes, at } of this.#steps) head(MESSAGE.steps).lenBytes(saidLater(bytes, now - at))
+    this.#firstLine = Math.max(linesReceived === 0 ? 0 : this.#firstLine, this.#dropped - linesReceived)
+    const missingLines = [...(this.#lines ?? [])].slice(this.#firstLine + linesReceived - this.#dropped)
+    for (const json of missingLines) head(MESSAGE.log).utf8(json)
+    for (const { bytes, at } of this.#steps) head(MESSAGE.steps).lenBytes(advanceSenderClock(bytes, now - at))
   }
 }
 
 /** Copies an outcome's bytes, so that the outcome stays valid after its frame is released. */
-export function keptOutcome(outcome: OutcomeMessage): OutcomeMessage {
+export function cloneOutcome(outcome: OutcomeMessage): OutcomeMessage {
   const { body, followUps } = outcome
   if (body.length + followUps.length === 0) return outcome
   return { ...outcome, body: new Uint8Array(body), followUps: followUps.map(each => new Uint8Array(each)) }

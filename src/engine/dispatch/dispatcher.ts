@@ -9,16 +9,16 @@
 import { invariant } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
-import type { Question } from '../../model/wire/roll-call.ts'
-import { handOverNews } from '../../model/wire/steps.ts'
+import type { AttemptQuery } from '../../model/wire/roll-call.ts'
+import { encodeHandOverRequest } from '../../model/wire/steps.ts'
 import { type AbortReason, bareOutcome, type OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Limits } from '../limits/limits.ts'
 import { AttemptRecovery, type RecoveryHost } from './attempt-recovery.ts'
-import type { ClaimAnswer, DispatcherHost, DueRun, OwnRunsHost, RunGate } from './due-run.ts'
+import type { DispatcherHost, DueRun, GateDecision, OwnRunsHost, RunGate } from './due-run.ts'
 import { HandlerQueues } from './handler-queues.ts'
 import { InFlightAttempts } from './in-flight-attempts.ts'
-import { type Offer, RollCall } from './roll-call.ts'
+import { AttemptReconciler, type ReportedAttempt } from './roll-call.ts'
 import type { RunQueue } from './run-queue.ts'
 import { type Attempt, type ConnectionHost, type Credit, WorkerConnection } from './worker-connection.ts'
 import { Workers } from './workers.ts'
@@ -38,19 +38,19 @@ interface DispatcherParts<R extends DueRun> {
   readonly forwarded: DispatcherHost<R>
   readonly gates: ReadonlyArray<RunGate<R>>
   /** The rate and concurrency limits of handlers. A throttled run stays in the queue. */
-  readonly limits?: Pick<Limits, 'state' | 'has' | 'admit' | 'take' | 'takeRunning'> | undefined
+  readonly limits?: Pick<Limits, 'setLimit' | 'has' | 'admit' | 'take' | 'takeRunning'> | undefined
   /** Callbacks for attempts that outlive their engine or their connection. */
-  readonly leaving?: RecoveryHost<R> | undefined
+  readonly recoveryHost?: RecoveryHost<R> | undefined
   /** Called when a worker registers or replaces the named handler. */
   handlerChanged?(name: string): void
   /** Called when a gate rejects the run. The run is idle again, and the dispatcher will not retry it. */
-  refused(run: R): void
+  onRejected(run: R): void
 }
 
 /** The dispatcher as seen by code that offers one kind of runs. */
 export type RunDispatcher<R extends DueRun> = Pick<
   Dispatcher<R>,
-  'roomFor' | 'isServed' | 'hold' | 'release' | 'offer' | 'withdraw' | 'abort' | 'news'
+  'roomFor' | 'hasWorker' | 'hold' | 'release' | 'offer' | 'withdraw' | 'abort' | 'sendStepUpdate'
 >
 
 export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
@@ -59,15 +59,15 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   readonly #attempts: InFlightAttempts<R>
   readonly #recovery: AttemptRecovery<R>
   readonly workers: Workers<R>
-  readonly rollCall: RollCall<R>
+  readonly reconciler: AttemptReconciler<R>
   #localVersion = 0
   #loadVersion = 0
   /** The number of runs that have reserved worker capacity while they wait for a gate's decision. */
-  #askedCount = 0
+  #awaitingGateCount = 0
   /** Runs that have reached a gate since they were offered. */
   readonly #gated = new Set<R>()
   /** Runs that a gate has deferred until other runs finish. */
-  readonly #later = new Set<R>()
+  readonly #deferred = new Set<R>()
   #paused = false
   #isFrozen = false
   /** While true, runs go only to other engines. */
@@ -79,11 +79,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   constructor(ports: { clock: Clock }, options: DispatcherOptions, parts: DispatcherParts<R>) {
     this.#parts = parts
     this.workers = new Workers<R>(options.inFlightBytesMax)
-    this.rollCall = new RollCall({
+    this.reconciler = new AttemptReconciler({
       clock: ports.clock,
-      seatsChanged: seats => parts.leaving?.seatsChanged(seats),
+      onRegistrationsChanged: seats => parts.recoveryHost?.onRegistrationsChanged(seats),
     })
-    const { workers, rollCall } = this
+    const { workers, reconciler } = this
     this.#queues = new HandlerQueues(options.queueMax, workers, parts.own)
     this.#attempts = new InFlightAttempts(ports.clock, {
       workers,
@@ -93,10 +93,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#recovery = new AttemptRecovery({
       clock: ports.clock,
       workers,
-      rollCall,
+      reconciler,
       attempts: this.#attempts,
-      host: parts.leaving,
-      gone: connection => this.#gone(connection),
+      host: parts.recoveryHost,
+      onWorkerGone: connection => this.#onWorkerGone(connection),
     })
   }
 
@@ -113,8 +113,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   /** True if a worker runs this handler, here or at another node. */
-  isServed(name: string): boolean {
-    return this.workers.run(name)
+  hasWorker(name: string): boolean {
+    return this.workers.hasHandler(name)
   }
 
   /**
@@ -159,15 +159,15 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   /** Sends a workflow step update to the run's handler, if a worker has the run. */
-  news(run: R, bytes: Uint8Array): void {
+  sendStepUpdate(run: R, bytes: Uint8Array): void {
     const holder = run.place === 'sent' ? this.workers.holderOf(run.handle) : undefined
     // Attempts at clients outlive this engine, and so do those that another node keeps for this engine's successor.
     if (this.#handsOverSteps && holder?.isRemote === true && !this.#isLeaving) {
       const attempt = holder.attempts.get(run.handle)
-      if (attempt !== undefined && holder.seatOf(attempt) === undefined)
-        holder.news(run.handle, handOverNews())
+      if (attempt !== undefined && holder.registrationOf(attempt) === undefined)
+        holder.sendStepUpdate(run.handle, encodeHandOverRequest())
     }
-    holder?.news(run.handle, bytes)
+    holder?.sendStepUpdate(run.handle, bytes)
   }
 
   /** Attempts that depend on this engine stop before their next step. Workers of other nodes learn that with the next commit of a step. */
@@ -180,35 +180,35 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   /**
    * Resumes dispatching for a tenant that a limit had throttled. An undefined `tenant` means the runs without a tenant.
    */
-  bringBack(name: string, tenant: string | undefined): void {
-    this.#queues.bringBack(name, tenant)
+  unthrottle(name: string, tenant: string | undefined): void {
+    this.#queues.unthrottle(name, tenant)
   }
 
   /** Dispatches as many runs as workers and gates accept. Called at the end of every turn. */
   flush(): void {
     this.#recovery.flush()
-    this.rollCall.flush()
-    if (!this.#paused && !this.#isFrozen) this.#queues.serve(this.#handOut)
+    this.reconciler.flush()
+    if (!this.#paused && !this.#isFrozen) this.#queues.serve(this.#dispatchFrom)
   }
 
   /** Stops dispatching to local workers. Other engines still receive runs. */
-  leaveWorkers(): void {
+  stopLocalDispatch(): void {
     this.#isLeaving = true
-    this.#sendClientsOn()
+    this.#redirectClients()
   }
 
   /**
    * Asks other engines to retain their running attempts for this engine's successor. Retained attempts no longer count
    * as running here.
    */
-  leaveRuns(): void {
-    for (const worker of this.workers) if (worker.isRemote) worker.leave()
+  detachRemoteRuns(): void {
+    for (const worker of this.workers) if (worker.isRemote) worker.announceShutdown()
   }
 
-  #sendClientsOn(): void {
+  #redirectClients(): void {
     if (this.#isClosing) return
     this.#isClosing = true
-    for (const worker of this.workers) if (worker.isClient) worker.leave()
+    for (const worker of this.workers) if (worker.isClient) worker.announceShutdown()
   }
 
   /**
@@ -218,10 +218,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   runningAtClients(areSafe = false): number {
     let count = 0
     for (const worker of this.workers) {
-      if (worker.seats.length === 0 || (areSafe && !(worker.isRemote && worker.isOpen))) continue
+      if (worker.registrations.length === 0 || (areSafe && !(worker.isRemote && worker.isOpen))) continue
       for (const attempt of worker.attempts.values()) {
-        const seat = attempt.over === undefined ? worker.seatOf(attempt) : undefined
-        if (seat !== undefined && !(areSafe && seat.isLeaving === true)) count++
+        const registration = attempt.endedLabel === undefined ? worker.registrationOf(attempt) : undefined
+        if (registration !== undefined && !(areSafe && registration.isLeaving === true)) count++
       }
     }
     return count
@@ -230,14 +230,14 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   /** The number of attempts that local workers hold or are about to receive. */
   get runningHere(): number {
     let count = 0
-    for (const { isRemote, taken } of this.workers) if (!isRemote) count += taken
+    for (const { isRemote, attemptCount: taken } of this.workers) if (!isRemote) count += taken
     return count
   }
 
   /** Stops dispatching. Runs that were already sent or are at a gate continue. */
   pause(): void {
     this.#paused = true
-    this.#sendClientsOn()
+    this.#redirectClients()
   }
 
   /**
@@ -254,7 +254,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     for (const run of this.runningRuns()) {
       const holder = this.workers.holderOf(run.handle)
       const attempt = holder?.attempts.get(run.handle)
-      if (attempt !== undefined && holder?.mayHaveBegun(attempt) && holder.seatOf(attempt) !== undefined)
+      if (
+        attempt !== undefined &&
+        holder?.mayHaveBegun(attempt) &&
+        holder.registrationOf(attempt) !== undefined
+      )
         continue
       this.abort(run, 'closing')
       this.#hostOf(run).interrupted(run)
@@ -263,14 +267,14 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   stop(): void {
     this.#paused = true
-    this.rollCall.stop()
+    this.reconciler.stop()
     this.#recovery.stop()
     this.#attempts.stop()
   }
 
   counts(): { queued: number; running: number; withoutWorker: Array<{ name: string; waiting: number }> } {
-    const queued = this.#queues.queuedCount + this.#later.size
-    const running = this.#attempts.count + this.#askedCount
+    const queued = this.#queues.queuedCount + this.#deferred.size
+    const running = this.#attempts.count + this.#awaitingGateCount
     return { queued, running, withoutWorker: this.#queues.withoutWorker() }
   }
 
@@ -283,7 +287,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   runningRuns(): R[] {
     const runs: R[] = []
     for (const { attempts } of this.workers) {
-      for (const { run, over } of attempts.values()) if (over === undefined) runs.push(run)
+      for (const { run, endedLabel: over } of attempts.values()) if (over === undefined) runs.push(run)
     }
     return runs
   }
@@ -315,7 +319,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
    * Adopts an attempt that a worker is already running. `lines` is the number of log lines that this engine has already
    * received. Returns false if the worker is gone or the run is not idle.
    */
-  resume(run: R, { via, client }: Offer<DueRun>, lines = 0): boolean {
+  resume(run: R, { via, client }: ReportedAttempt<DueRun>, lines = 0): boolean {
     const credit = via.credits.get(run.name)
     if (credit === undefined || run.place !== 'idle') return false
     const { limits } = this.#parts
@@ -323,7 +327,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#attempts.adopt(run)
     if (!run.isForwarded && limits?.has(handler) === true)
       this.#attempts.holdPermit(run.handle, limits.takeRunning(handler, run.tenant ?? ''))
-    via.goOn(run, credit, client && { ...client, lines })
+    via.resumeAttempt(run, credit, client && { ...client, lines })
     return true
   }
 
@@ -331,14 +335,14 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   leaveWithClient(run: R): void {
     const attempt = this.#attempts.of(run)
     const holder = attempt.credit.worker
-    if (attempt.isSent) holder.tellLeft(attempt.handle)
+    if (attempt.isSent) holder.notifyDetached(attempt.handle)
     holder.detach(attempt)
     this.#attempts.untrack(attempt)
   }
 
   // --- ConnectionHost
 
-  loaded(): void {
+  onLoadChanged(): void {
     this.#loadVersion++
   }
 
@@ -354,31 +358,31 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#hostOf(run).log(run, json)
   }
 
-  said(run: R, bytes: Uint8Array, isLate: boolean): void {
-    this.#hostOf(run).said(run, bytes, isLate)
+  onStepMessage(run: R, bytes: Uint8Array, isLate: boolean): void {
+    this.#hostOf(run).onStepMessage(run, bytes, isLate)
   }
 
   handlerChanged(name: string): void {
     this.#parts.handlerChanged?.(name)
   }
 
-  announced(connection: WorkerConnection<R>): void {
+  onHello(connection: WorkerConnection<R>): void {
     if (!connection.isRemote) this.#localVersion++
-    if (connection.seats.length > 0 || !this.rollCall.isEmpty) this.rollCall.update(this.workers)
-    if (this.#isClosing && connection.isClient) connection.leave()
+    if (connection.registrations.length > 0 || !this.reconciler.isEmpty) this.reconciler.update(this.workers)
+    if (this.#isClosing && connection.isClient) connection.announceShutdown()
     for (const name of connection.credits.keys()) {
-      this.#stateLimit(name)
-      if (connection.runs(name)) this.#queues.workerAdded(name)
+      this.#declareLimit(name)
+      if (connection.hasHandler(name)) this.#queues.workerAdded(name)
       else this.#queues.workerRemoved(name)
     }
   }
 
-  left(connection: WorkerConnection<R>, names: ReadonlySet<string>): void {
-    this.#recovery.left(connection, names, this.#isLeaving)
+  onDetachedAttempts(connection: WorkerConnection<R>, names: ReadonlySet<string>): void {
+    this.#recovery.onDetachedAttempts(connection, names, this.#isLeaving)
   }
 
-  kept(via: WorkerConnection<R>, question: Question, attempts: string): void {
-    this.#recovery.kept(via, question, attempts)
+  onAttemptList(via: WorkerConnection<R>, query: AttemptQuery, attempts: string): void {
+    this.#recovery.onAttemptList(via, query, attempts)
   }
 
   started(attempt: Attempt<R>, at: number): void {
@@ -390,15 +394,15 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   closed(connection: WorkerConnection<R>, death?: string): void {
-    this.#recovery.closed(connection, death)
+    this.#recovery.onClosed(connection, death)
   }
 
   /** Updates the limits and queues after a worker's handlers become unavailable. */
-  #gone(connection: WorkerConnection<R>): void {
+  #onWorkerGone(connection: WorkerConnection<R>): void {
     if (!connection.isRemote) this.#localVersion++
-    if (!this.rollCall.isEmpty) this.rollCall.update(this.workers)
+    if (!this.reconciler.isEmpty) this.reconciler.update(this.workers)
     for (const name of connection.credits.keys()) {
-      this.#stateLimit(name)
+      this.#declareLimit(name)
       this.#queues.workerRemoved(name)
     }
   }
@@ -409,12 +413,12 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
    * Passes the handler's declared limit to `limits`. A name with a label is skipped, because it shares the plain
    * handler's limit.
    */
-  #stateLimit(name: string): void {
-    if (handlerOf(name) === name) this.#parts.limits?.state(name, this.workers.limitOf(name))
+  #declareLimit(name: string): void {
+    if (handlerOf(name) === name) this.#parts.limits?.setLimit(name, this.workers.limitOf(name))
   }
 
   /** Dispatches at most `turn` runs of the queue, and returns how many. */
-  readonly #handOut = (queue: RunQueue<R>, turn: number): number => {
+  readonly #dispatchFrom = (queue: RunQueue<R>, turn: number): number => {
     const { name } = queue
     const { limits } = this.#parts
     const handler = handlerOf(name)
@@ -443,50 +447,50 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#queues.dequeued(run)
     credit.worker.reserve(credit, payloadBytes)
     if (run.isForwarded) this.#start(credit, run, payloadBytes)
-    else this.#enter(credit, run, payloadBytes, 0)
+    else this.#passGates(credit, run, payloadBytes, 0)
   }
 
   /**
    * Passes the run through the gates, starting at index `from`. The run starts when every applicable gate has admitted
    * it.
    */
-  #enter(credit: Credit<R>, run: R, payloadBytes: number, from: number): void {
+  #passGates(credit: Credit<R>, run: R, payloadBytes: number, from: number): void {
     const { gates } = this.#parts
     for (let at = from; at < gates.length; at++) {
       const gate = gates[at] as RunGate<R>
-      if (gate.wants(run)) return this.#ask(gate, credit, run, payloadBytes, at + 1)
+      if (gate.appliesTo(run)) return this.#consultGate(gate, credit, run, payloadBytes, at + 1)
     }
     this.#start(credit, run, payloadBytes)
   }
 
-  #ask(gate: RunGate<R>, credit: Credit<R>, run: R, payloadBytes: number, next: number): void {
+  #consultGate(gate: RunGate<R>, credit: Credit<R>, run: R, payloadBytes: number, next: number): void {
     const { handle } = run
-    let last: ClaimAnswer | undefined
+    let last: GateDecision | undefined
     run.place = 'claiming'
     this.#gated.add(run)
-    this.#askedCount++
-    const answer = (go: ClaimAnswer): void => {
+    this.#awaitingGateCount++
+    const answer = (decision: GateDecision): void => {
       const hasWaited = last === 'later'
       invariant(
-        last === undefined || (hasWaited && go !== 'later'),
+        last === undefined || (hasWaited && decision !== 'later'),
         'a gate answers once, and again only after `later`',
       )
-      last = go
+      last = decision
       // The run may have been withdrawn, or even offered again, while the gate was deciding.
       const isWanted = run.handle === handle
       if (!hasWaited) {
-        this.#askedCount--
-        if (isWanted && go === true) return this.#enter(credit, run, payloadBytes, next)
+        this.#awaitingGateCount--
+        if (isWanted && decision === true) return this.#passGates(credit, run, payloadBytes, next)
         credit.worker.unreserve(credit, payloadBytes)
         this.#attempts.releasePermit(handle, false)
       }
       if (!isWanted) return
-      if (go === false) {
+      if (decision === false) {
         this.#detach(run)
-        return this.#parts.refused(run)
+        return this.#parts.onRejected(run)
       }
-      if (go === 'later') return void this.#later.add(run)
-      this.#later.delete(run)
+      if (decision === 'later') return void this.#deferred.add(run)
+      this.#deferred.delete(run)
       this.#loadVersion++
       this.#queues.add(run, true)
     }
@@ -512,7 +516,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     run.handle = 0
     run.queue = undefined
     if (this.#gated.size === 0 || !this.#gated.delete(run)) return
-    this.#later.delete(run)
+    this.#deferred.delete(run)
     for (const gate of this.#parts.gates) gate.leave(run)
   }
 

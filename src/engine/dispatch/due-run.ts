@@ -21,7 +21,7 @@ export interface DueRun {
   /** The handler version that started the run. The dispatcher prefers workers with this version or a later one. */
   readonly handlerVersion?: number
   /** The tenant that is reported to the worker. Unlike `tenant`, this is also set for forwarded runs. */
-  readonly isFor?: string | undefined
+  readonly reportedTenant?: string | undefined
   /** The trace context of the call that scheduled the task. */
   readonly trace?: string | undefined
   /**
@@ -38,7 +38,7 @@ export interface DueRun {
   /** The queue that holds the run. Only the dispatcher sets this field. */
   queue: HandlerQueue | undefined
   /** The tenant under which the run was queued. Only the queue sets this field. */
-  queuedFor: string | undefined
+  queuedTenant: string | undefined
   /** The run's current or most recent worker. Only the worker's connection sets this field. */
   by?: WorkerName | undefined
 }
@@ -55,7 +55,7 @@ export interface WorkerName {
 export interface HandlerQueue {
   readonly name: string
   readonly waiting: number
-  readonly told: boolean
+  readonly reportedNoWorker: boolean
   withdraw(run: DueRun): void
 }
 
@@ -63,7 +63,7 @@ export interface HandlerQueue {
  * A gate's decision on whether a run may start. `later` means that the run must wait for other runs, and uses no worker
  * or queue capacity in the meantime.
  */
-export type ClaimAnswer = boolean | 'later'
+export type GateDecision = boolean | 'later'
 
 /**
  * Receives the dispatcher's reports about runs. Every offered run ends with exactly one call of `outcome`, `timedOut`,
@@ -101,7 +101,7 @@ export interface DispatcherHost<R extends DueRun> {
   progress(run: R, json: string): void
   log(run: R, json: string): void
   /** Receives a workflow step message from the handler. `isLate` means that the run has already been cancelled. */
-  said(run: R, bytes: Uint8Array, isLate: boolean): void
+  onStepMessage(run: R, bytes: Uint8Array, isLate: boolean): void
 }
 
 export interface OwnRunsHost<R extends DueRun> extends DispatcherHost<R> {
@@ -118,7 +118,7 @@ export interface OwnRunsHost<R extends DueRun> extends DispatcherHost<R> {
 
 export interface RunGate<R extends DueRun> {
   /** Returns false if the run bypasses this gate. */
-  wants(run: R): boolean
+  appliesTo(run: R): boolean
   /**
    * Calls `answer` once, synchronously or later, while the worker's capacity stays reserved. After answering `later`,
    * the gate calls back again when the wait ends. The run then moves to the front of its queue and passes all gates
@@ -126,7 +126,7 @@ export interface RunGate<R extends DueRun> {
    *
    * `isRemote` is true if the worker is another node or a client.
    */
-  enter(run: R, answer: (go: ClaimAnswer) => void, isRemote?: boolean): void
+  enter(run: R, answer: (decision: GateDecision) => void, isRemote?: boolean): void
   /**
    * Called when the attempt has ended or will not start, so no decision is needed. Called once for each run that
    * reached any gate.

@@ -9,15 +9,15 @@ import { AttemptReports, nameOfAttempt } from './attempt-reports.ts'
 import type { DueRun } from './due-run.ts'
 
 /** Receives the reports about a forwarded run. Normally this is the link over which the run arrived. */
-export interface Origin {
+export interface RunOrigin {
   /** Reports which local worker has the run. */
-  carried(run: ForwardedRun, worker: string): void
+  reportWorker(run: ForwardedRun, worker: string): void
   started(run: ForwardedRun, at: number): void
   progress(run: ForwardedRun, json: string): void
   log(run: ForwardedRun, json: string): void
-  said(run: ForwardedRun, bytes: Uint8Array): void
+  reportSteps(run: ForwardedRun, bytes: Uint8Array): void
   /** Reports the run's outcome. Called once per run. */
-  answer(run: ForwardedRun, outcome: OutcomeMessage): void
+  reportOutcome(run: ForwardedRun, outcome: OutcomeMessage): void
 }
 
 export class ForwardedRun implements DueRun {
@@ -25,11 +25,11 @@ export class ForwardedRun implements DueRun {
   /** The run's handle on the owning engine. */
   remoteHandle: number
   /** Undefined after the outcome has been reported or the link to the owner is lost. */
-  origin: Origin | undefined
+  origin: RunOrigin | undefined
   place: DueRun['place'] = 'idle'
   handle = 0
   queue: DueRun['queue'] = undefined
-  queuedFor: string | undefined = undefined
+  queuedTenant: string | undefined = undefined
   by: DueRun['by'] = undefined
   /** True if the run was already queued at the previous check for waiting runs. */
   hasWaited = false
@@ -40,16 +40,16 @@ export class ForwardedRun implements DueRun {
   readonly #payload: Uint8Array
 
   /** The worker that the owner assumes has the run. Undefined if the owner did not ask which worker has it. */
-  readonly #carrier: string | undefined
+  readonly #assumedWorker: string | undefined
 
   /** `assumedWorker` is the worker name that this engine last announced to the owner. */
-  constructor(name: string, message: RunMessage, origin: Origin, carrier: string, trace?: string) {
+  constructor(name: string, message: RunMessage, origin: RunOrigin, assumedWorker: string, trace?: string) {
     const { source, payloadStart, payloadEnd, steps } = message
     this.name = name
     this.remoteHandle = message.handle
     this.origin = origin
     this.trace = trace
-    this.#carrier = message.wantsCarrier === true ? carrier : undefined
+    this.#assumedWorker = message.wantsCarrier === true ? assumedWorker : undefined
     this.#payload = source.slice(payloadStart, payloadEnd)
     this.#message = {
       ...message,
@@ -93,7 +93,7 @@ export class ForwardedRun implements DueRun {
     return undefined
   }
 
-  get isFor(): string | undefined {
+  get reportedTenant(): string | undefined {
     return this.#message.tenant
   }
 
@@ -112,12 +112,12 @@ export class ForwardedRun implements DueRun {
   /** Appends the run's protocol message for a local worker. */
   write(out: ByteWriter, handle: number, handler: number): void {
     writeRun(out, { ...this.#message, handle, handler }, this.#payload, 0, this.#payload.length)
-    this.tellCarrier()
+    this.reportWorker()
   }
 
-  tellCarrier(): void {
+  reportWorker(): void {
     const worker = this.by?.worker ?? ''
-    if (this.#carrier === undefined || worker === '' || worker === this.#carrier) return
-    this.origin?.carried(this, worker)
+    if (this.#assumedWorker === undefined || worker === '' || worker === this.#assumedWorker) return
+    this.origin?.reportWorker(this, worker)
   }
 }

@@ -16,7 +16,7 @@
 
 import { invariant } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
-import type { Question, Resume } from '../../model/wire/roll-call.ts'
+import type { AttemptQuery, Resume } from '../../model/wire/roll-call.ts'
 import {
   type AbortReason,
   bareOutcome,
@@ -28,7 +28,7 @@ import type { Dispatcher, RunDispatcher } from './dispatcher.ts'
 import type { DispatcherHost, DueRun } from './due-run.ts'
 import type { ForwardedRun } from './forwarded-run.ts'
 import { ForwardingLink, type ForwardingLinkHost, type LinkWorker } from './forwarding-link.ts'
-import { LeftRuns } from './left-runs.ts'
+import { DetachedRuns } from './left-runs.ts'
 import type { Workers } from './workers.ts'
 
 export interface ForwardedRunsOptions {
@@ -51,12 +51,12 @@ export type LocalDispatcher = RunDispatcher<ForwardedRun> &
   > & {
     readonly workers: Pick<
       Workers<DueRun>,
-      | 'localRoom'
+      | 'localFreeCapacity'
       | 'localLoads'
       | 'localLimits'
-      | 'runsAt'
-      | 'runsLocally'
-      | 'localSeats'
+      | 'hasHandlerOn'
+      | 'hasLocalHandler'
+      | 'localRegistrations'
       | 'sessionOf'
       | 'holderOf'
     >
@@ -76,15 +76,15 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   readonly #parts: ForwardedRunsParts
   readonly #links = new Set<ForwardingLink>()
   /** Runs whose owning engine has shut down, retained for that engine's successor. */
-  readonly left: LeftRuns
+  readonly detached: DetachedRuns
   readonly clock: ForwardedRunsParts['clock']
   isClosing = false
   /** The dispatcher's `localVersion` when runs without a worker were last returned. */
-  #settledVersion = 0
+  #checkedVersion = 0
   /** The dispatcher's `localVersion` when the windows were last computed. */
-  #lookedVersion = 0
-  #lookedLoad = 0
-  #lookedAt = Number.NEGATIVE_INFINITY
+  #announcedVersion = 0
+  #announcedLoad = 0
+  #announcedAt = Number.NEGATIVE_INFINITY
   #isUrgent = false
   #timer: Timer | undefined
   #waitingTimer: Timer | undefined
@@ -93,7 +93,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     this.#options = options
     this.#parts = parts
     this.clock = parts.clock
-    this.left = new LeftRuns(parts.clock, run => {
+    this.detached = new DetachedRuns(parts.clock, run => {
       if (run.place !== 'idle') this.withdrawRun(run, 'elsewhere')
     })
   }
@@ -114,28 +114,28 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   stop(): void {
-    this.#rest()
-    this.left.stop()
+    this.#cancelTimers()
+    this.detached.stop()
   }
 
-  #rest(): void {
-    this.#stopLooking()
+  #cancelTimers(): void {
+    this.#cancelAnnounceTimer()
     this.#waitingTimer?.cancel()
     this.#waitingTimer = undefined
   }
 
   /** Returns queued runs to their owners if no local worker has the handler any more. Called before dispatching. */
-  settle(): void {
+  returnUnservedRuns(): void {
     const dispatcher = this.#parts.dispatcher()
-    if (this.#links.size === 0 || this.#settledVersion === dispatcher.localVersion) return
-    this.#settledVersion = dispatcher.localVersion
-    for (const run of this.#waiting()) if (!dispatcher.workers.runsLocally(run.name)) this.#returnRun(run)
+    if (this.#links.size === 0 || this.#checkedVersion === dispatcher.localVersion) return
+    this.#checkedVersion = dispatcher.localVersion
+    for (const run of this.#waiting()) if (!dispatcher.workers.hasLocalHandler(run.name)) this.#returnRun(run)
   }
 
   /** Announces changed windows and flushes the links. Called at the end of each turn. */
   flush(): void {
     if (this.#links.size === 0) return
-    this.#look()
+    this.#announceIfDue()
     for (const link of this.#links) link.endTurn()
   }
 
@@ -148,27 +148,27 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
 
   closed(link: ForwardingLink): void {
     this.#links.delete(link)
-    if (this.#links.size === 0) this.#rest()
+    if (this.#links.size === 0) this.#cancelTimers()
   }
 
-  arrived(run: ForwardedRun): void {
+  onRunReceived(run: ForwardedRun): void {
     const dispatcher = this.#parts.dispatcher()
-    if (!this.isClosing && dispatcher.workers.runsLocally(run.name) && dispatcher.roomFor(run.name) > 0) {
-      this.#lookForWaiting()
+    if (!this.isClosing && dispatcher.workers.hasLocalHandler(run.name) && dispatcher.roomFor(run.name) > 0) {
+      this.#scheduleQueueCheck()
       return dispatcher.offer(run)
     }
     // Announce the windows now, or the owner would immediately send the run again.
     this.#isUrgent = true
-    run.origin?.answer(run, bareOutcome(0, 'unstarted'))
+    run.origin?.reportOutcome(run, bareOutcome(0, 'unstarted'))
   }
 
-  resumed(run: ForwardedRun, { lines, ...client }: Resume): void {
+  onRunResumed(run: ForwardedRun, { lines, ...client }: Resume): void {
     const dispatcher = this.#parts.dispatcher()
     const via = dispatcher.workers.sessionOf(client.worker)
     if (via === undefined || !dispatcher.resume(run, { via, state: 'left', client }, lines)) this.lost(run)
   }
 
-  orphaned(run: ForwardedRun): void {
+  onOwnerLost(run: ForwardedRun): void {
     if (this.isAtClient(run)) this.#parts.dispatcher().leaveWithClient(run)
     else this.withdrawRun(run, 'elsewhere')
   }
@@ -177,13 +177,13 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     return place === 'sent' && this.#parts.dispatcher().workers.holderOf(handle)?.isClient === true
   }
 
-  ask(question: Question): void {
-    this.#parts.dispatcher().workers.sessionOf(question.worker)?.ask(question)
+  relayQuery(query: AttemptQuery): void {
+    this.#parts.dispatcher().workers.sessionOf(query.worker)?.queryAttempts(query)
   }
 
   /** Relays a client's list of attempts to the engine that requested it. */
-  kept(question: Question, attempts: string): void {
-    for (const link of this.#links) if (link.node === question.asker) link.kept(question, attempts)
+  relayAttemptList(query: AttemptQuery, attempts: string): void {
+    for (const link of this.#links) if (link.node === query.asker) link.sendAttemptList(query, attempts)
   }
 
   withdrawRun(run: ForwardedRun, reason: AbortReason): void {
@@ -191,11 +191,11 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     if (run.place === 'queued') this.#returnRun(run)
     // An aborted run keeps using credit, both here and at its owner, until the worker reports the outcome.
     else if (run.place === 'sent' && !dispatcher.abort(run, reason))
-      run.origin?.answer(run, bareOutcome(0, 'unstarted'))
+      run.origin?.reportOutcome(run, bareOutcome(0, 'unstarted'))
   }
 
-  news(run: ForwardedRun, bytes: Uint8Array): void {
-    this.#parts.dispatcher().news(run, bytes)
+  relayStepUpdate(run: ForwardedRun, bytes: Uint8Array): void {
+    this.#parts.dispatcher().sendStepUpdate(run, bytes)
   }
 
   requestTurnEnd(): void {
@@ -215,7 +215,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   outcome(run: ForwardedRun, outcome: OutcomeMessage): void {
-    run.origin?.answer(run, outcome)
+    run.origin?.reportOutcome(run, outcome)
   }
 
   timedOut(): void {
@@ -223,7 +223,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   lost(run: ForwardedRun, death?: string): void {
-    run.origin?.answer(run, death === undefined ? bareOutcome(0, 'lost') : deathOutcome(0, death))
+    run.origin?.reportOutcome(run, death === undefined ? bareOutcome(0, 'lost') : deathOutcome(0, death))
   }
 
   /**
@@ -231,7 +231,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
    * so it is `lost`.
    */
   interrupted(run: ForwardedRun): void {
-    run.origin?.answer(run, bareOutcome(0, run.isFenced ? 'lost' : 'unstarted'))
+    run.origin?.reportOutcome(run, bareOutcome(0, run.isFenced ? 'lost' : 'unstarted'))
   }
 
   label(run: ForwardedRun): string {
@@ -239,7 +239,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   lateEnd(run: ForwardedRun, _: string, __: number, outcome: OutcomeMessage | undefined): void {
-    run.origin?.answer(run, outcome ?? bareOutcome(0, 'lost'))
+    run.origin?.reportOutcome(run, outcome ?? bareOutcome(0, 'lost'))
   }
 
   progress(run: ForwardedRun, json: string): void {
@@ -250,12 +250,12 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     run.origin?.log(run, json)
   }
 
-  said(run: ForwardedRun, bytes: Uint8Array): void {
-    run.origin?.said(run, bytes)
+  onStepMessage(run: ForwardedRun, bytes: Uint8Array): void {
+    run.origin?.reportSteps(run, bytes)
   }
 
   /** Schedules a check of the queued runs. A run that is still queued at its second check is returned to its owner. */
-  #lookForWaiting(): void {
+  #scheduleQueueCheck(): void {
     this.#waitingTimer ??= this.#parts.clock.setTimer(this.#options.announceMs, () => {
       this.#waitingTimer = undefined
       let isAnyLeft = false
@@ -264,7 +264,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
         else isAnyLeft = true
         run.hasWaited = true
       }
-      if (isAnyLeft) this.#lookForWaiting()
+      if (isAnyLeft) this.#scheduleQueueCheck()
     })
   }
 
@@ -272,25 +272,25 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     return [...this.#links].flatMap(link => [...link.forwardedRuns]).filter(({ place }) => place === 'queued')
   }
 
-  #stopLooking(): void {
+  #cancelAnnounceTimer(): void {
     this.#timer?.cancel()
     this.#timer = undefined
   }
 
   #returnRun(run: ForwardedRun): void {
     invariant(this.#parts.dispatcher().withdraw(run), 'a queued run can be withdrawn')
-    run.origin?.answer(run, bareOutcome(0, 'unstarted'))
+    run.origin?.reportOutcome(run, bareOutcome(0, 'unstarted'))
   }
 
   // --- Flow-control windows
 
-  #look(): void {
+  #announceIfDue(): void {
     const { clock, dispatcher, requestTurnEnd } = this.#parts
     const { localVersion, loadVersion } = dispatcher()
-    const isPressing = this.#isUrgent || this.#lookedVersion !== localVersion
-    if (!isPressing && this.#lookedLoad === loadVersion) return
+    const isPressing = this.#isUrgent || this.#announcedVersion !== localVersion
+    if (!isPressing && this.#announcedLoad === loadVersion) return
     const now = clock.monotonic()
-    const waitMs = this.#lookedAt + this.#options.announceMs - now
+    const waitMs = this.#announcedAt + this.#options.announceMs - now
     if (waitMs > 0 && !isPressing) {
       this.#timer ??= clock.setTimer(waitMs, () => {
         this.#timer = undefined
@@ -298,11 +298,11 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
       })
       return
     }
-    this.#stopLooking()
+    this.#cancelAnnounceTimer()
     this.#isUrgent = false
-    this.#lookedVersion = localVersion
-    this.#lookedLoad = loadVersion
-    this.#lookedAt = now
+    this.#announcedVersion = localVersion
+    this.#announcedLoad = loadVersion
+    this.#announcedAt = now
     this.#announce()
   }
 
@@ -311,15 +311,15 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     const { windowMax } = this.#options
     const loads = dispatcher.workers.localLoads()
     const limits = dispatcher.workers.localLimits()
-    const room = this.isClosing ? 0 : dispatcher.workers.localRoom
-    const seats = dispatcher.workers
-      .localSeats()
-      .map(seat => (this.isClosing ? { ...seat, isLeaving: true as const } : seat))
-    const needy = new Map<string, number>()
+    const room = this.isClosing ? 0 : dispatcher.workers.localFreeCapacity
+    const registrations = dispatcher.workers
+      .localRegistrations()
+      .map(registration => (this.isClosing ? { ...registration, isLeaving: true as const } : registration))
+    const workerlessPeers = new Map<string, number>()
     for (const name of loads.keys()) {
       let count = 0
-      for (const { node } of this.#links) if (!dispatcher.workers.runsAt(node, name)) count++
-      needy.set(name, count)
+      for (const { node } of this.#links) if (!dispatcher.workers.hasHandlerOn(node, name)) count++
+      workerlessPeers.set(name, count)
     }
     for (const link of this.#links) {
       const windows = new Map<string, number>()
@@ -327,12 +327,12 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
         const waiting = dispatcher.waiting(name)
         const queueRoom = dispatcher.roomFor(name)
         const held = link.heldOf(name)
-        const isNeedy = !dispatcher.workers.runsAt(link.node, name)
-        const share = isNeedy ? shareOf(load.window, needy.get(name) ?? 0) : 0
+        const lacksWorker = !dispatcher.workers.hasHandlerOn(link.node, name)
+        const share = lacksWorker ? shareOf(load.window, workerlessPeers.get(name) ?? 0) : 0
         const window = forwardedWindow({ ...load, waiting, queueRoom, held, share }, windowMax)
         windows.set(name, this.isClosing ? 0 : window)
       }
-      link.announce(this.#parts.worker(), windows, room, limits, loads, seats)
+      link.announce(this.#parts.worker(), windows, room, limits, loads, registrations)
     }
   }
 }
@@ -356,8 +356,8 @@ interface HandlerLoad {
 }
 
 /** Divides the local capacity equally between this engine and the peers that have no worker for the handler. */
-function shareOf(window: number, needy: number): number {
-  return Math.ceil(window / (needy + 1))
+function shareOf(window: number, workerlessPeers: number): number {
+  return Math.ceil(window / (workerlessPeers + 1))
 }
 
 /**

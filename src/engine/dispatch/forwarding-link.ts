@@ -19,14 +19,14 @@ import { TENANT_BYTES_MAX } from '../../model/task/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
 import { ITEMS_MAX, MESSAGE } from '../../model/wire/frame.ts'
 import {
-  type Question,
+  type AttemptQuery,
+  type ClientRegistration,
   type Resume,
-  readQuestion,
+  readAttemptQuery,
   readResume,
-  type Seat,
-  writeRollCall,
+  writeReconciliation,
 } from '../../model/wire/roll-call.ts'
-import { newsIn, STEPS_MESSAGE_MAX } from '../../model/wire/steps.ts'
+import { extractStepUpdate, STEPS_MESSAGE_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
   type AbortReason,
@@ -34,16 +34,16 @@ import {
   copyOutcome,
   type Hello,
   type HelloHandler,
-  LEAVES,
   type OutcomeMessage,
   type RunMessage,
   readRun,
+  SHUTDOWN_HANDLE,
   writeCarrier,
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { nameOfAttempt } from './attempt-reports.ts'
-import { ForwardedRun, type Origin } from './forwarded-run.ts'
-import type { LeftRuns } from './left-runs.ts'
+import { ForwardedRun, type RunOrigin } from './forwarded-run.ts'
+import type { DetachedRuns } from './left-runs.ts'
 
 /** The worker side of a link, as seen by the connection to the peer engine. */
 export interface LinkWorker {
@@ -64,30 +64,30 @@ export interface LinkWorker {
 }
 
 export interface ForwardingLinkHost {
-  readonly left: Pick<LeftRuns, 'keep' | 'offer' | 'resume'>
+  readonly detached: Pick<DetachedRuns, 'retain' | 'offer' | 'resume'>
   readonly clock: Pick<Clock, 'monotonic'>
   /** True if this engine is shutting down, and so cannot retain attempts for other engines. */
   readonly isClosing: boolean
   /** Called when the link needs to send a hello at the end of the turn. */
   opened(link: ForwardingLink): void
   closed(link: ForwardingLink): void
-  arrived(run: ForwardedRun): void
+  onRunReceived(run: ForwardedRun): void
   /** Called for an incoming run whose attempt a local client is already running. */
-  resumed(run: ForwardedRun, resume: Resume): void
+  onRunResumed(run: ForwardedRun, resume: Resume): void
   /** Called when the link to the run's owner is lost. */
-  orphaned(run: ForwardedRun): void
+  onOwnerLost(run: ForwardedRun): void
   isAtClient(run: ForwardedRun): boolean
   /** Relays the peer's attempt query to a local client. */
-  ask(question: Question): void
+  relayQuery(query: AttemptQuery): void
   /** Dequeues or aborts a run that its owner no longer needs. */
   withdrawRun(run: ForwardedRun, reason: AbortReason): void
   /** Relays a workflow step update from the run's owner to its handler. */
-  news(run: ForwardedRun, bytes: Uint8Array): void
+  relayStepUpdate(run: ForwardedRun, bytes: Uint8Array): void
   requestTurnEnd(): void
 }
 
 /** A handler that was announced to the peer. The peer refers to handlers by their position in the announcement. */
-interface Announced {
+interface AnnouncedHandler {
   readonly name: string
   /** The number of this handler's forwarded runs that have no outcome yet. */
   held: number
@@ -95,7 +95,7 @@ interface Announced {
 
 const NO_LIMITS: ReadonlyMap<string, HandlerLimit> = new Map()
 
-export class ForwardingLink implements LinkWorker, Origin {
+export class ForwardingLink implements LinkWorker, RunOrigin {
   /** The peer's node ID. */
   readonly node: string
   readonly #host: ForwardingLinkHost
@@ -103,17 +103,17 @@ export class ForwardingLink implements LinkWorker, Origin {
   #open = false
   /** The runs that have no outcome yet, keyed by the peer's handle. */
   #forwardedRuns = new Map<number, ForwardedRun>()
-  #handlers: Announced[] = []
-  #byName = new Map<string, Announced>()
-  #said = ''
+  #handlers: AnnouncedHandler[] = []
+  #byName = new Map<string, AnnouncedHandler>()
+  #lastHello = ''
   /** The worker name in the last hello. */
   #worker = ''
-  #hello: string | undefined
+  #pendingHello: string | undefined
   /** Detached runs to list in the next hello. */
-  #untold: readonly ForwardedRun[] | undefined
+  #unreportedRuns: readonly ForwardedRun[] | undefined
   /** Detached runs that the peer may reclaim, by attempt name. */
   readonly #offered = new Map<string, ForwardedRun>()
-  readonly #lines = new ByteWriter(1024)
+  readonly #outgoing = new ByteWriter(1024)
   readonly #outcomes = new ByteWriter(1024)
   #outcomeCount = 0
   /** Metadata for the next batch of runs, by handle. */
@@ -132,19 +132,19 @@ export class ForwardingLink implements LinkWorker, Origin {
   opened(): void {
     this.closed()
     this.#open = true
-    const left = this.#host.left.offer(this.node)
-    if (left.length > 0) this.#untold = left
+    const left = this.#host.detached.offer(this.node)
+    if (left.length > 0) this.#unreportedRuns = left
     for (const run of left) {
       this.#offered.set(run.attemptName, run)
       // The hello must list the run's handler, even if no worker has that handler any more.
-      this.#announced(run.name)
+      this.#ensureHandler(run.name)
     }
     this.#host.opened(this)
     this.#host.requestTurnEnd()
   }
 
   handleMessage(type: number, reader: ByteReader): boolean {
-    if (type === MESSAGE.runs) this.#runs(reader)
+    if (type === MESSAGE.runs) this.#readRuns(reader)
     else if (type === MESSAGE.trace) {
       if (this.#traces.size >= ITEMS_MAX) throw new CorruptBytes('traces of too many runs')
       this.#traces.set(reader.varuint(), reader.ascii())
@@ -154,18 +154,19 @@ export class ForwardingLink implements LinkWorker, Origin {
     } else if (type === MESSAGE.resume) {
       if (this.#resumes.size >= ITEMS_MAX) throw new CorruptBytes('too many runs that go on')
       this.#resumes.set(...readResume(reader))
-    } else if (type === MESSAGE.rollCall) this.#host.ask({ ...readQuestion(reader), asker: this.node })
+    } else if (type === MESSAGE.rollCall)
+      this.#host.relayQuery({ ...readAttemptQuery(reader), asker: this.node })
     else if (type === MESSAGE.abort) {
       const handle = reader.varuint()
       const run = this.#forwardedRuns.get(handle)
       const reason = ABORT_REASONS[reader.u8()] ?? 'cancelled'
-      if (handle === LEAVES) this.#leave()
+      if (handle === SHUTDOWN_HANDLE) this.#onPeerLeaving()
       else if (run !== undefined) this.#host.withdrawRun(run, reason)
     } else if (type === MESSAGE.news) {
       const run = this.#forwardedRuns.get(reader.varuint())
       const bytes = reader.lenBytes(STEPS_MESSAGE_MAX)
-      run?.reports.heard(bytes)
-      if (run !== undefined) this.#host.news(run, bytes)
+      run?.reports.acknowledgeSteps(bytes)
+      if (run !== undefined) this.#host.relayStepUpdate(run, bytes)
     } else return false
     this.#host.requestTurnEnd()
     return true
@@ -173,15 +174,15 @@ export class ForwardingLink implements LinkWorker, Origin {
 
   takeOutgoing(out: ByteWriter): void {
     if (!this.#open) return
-    if (this.#hello !== undefined) {
+    if (this.#pendingHello !== undefined) {
       out.u8(MESSAGE.hello)
-      out.utf8(this.#hello)
-      this.#hello = undefined
+      out.utf8(this.#pendingHello)
+      this.#pendingHello = undefined
     }
-    this.#endOutcomes()
-    if (this.#lines.position === 0) return
-    out.bytes(this.#lines.view())
-    this.#lines.reset()
+    this.#flushOutcomes()
+    if (this.#outgoing.position === 0) return
+    out.bytes(this.#outgoing.view())
+    this.#outgoing.reset()
   }
 
   closed(): void {
@@ -191,16 +192,16 @@ export class ForwardingLink implements LinkWorker, Origin {
     this.#forwardedRuns.clear()
     this.#handlers = []
     this.#byName.clear()
-    this.#said = ''
-    this.#hello = undefined
-    this.#untold = undefined
+    this.#lastHello = ''
+    this.#pendingHello = undefined
+    this.#unreportedRuns = undefined
     this.#offered.clear()
-    this.#lines.reset()
+    this.#outgoing.reset()
     this.#outcomes.reset()
     this.#outcomeCount = 0
     for (const run of forwardedRuns) {
       run.origin = undefined
-      this.#host.orphaned(run)
+      this.#host.onOwnerLost(run)
     }
     this.#host.closed(this)
     this.#host.requestTurnEnd()
@@ -231,9 +232,9 @@ export class ForwardingLink implements LinkWorker, Origin {
     room: number,
     limits: ReadonlyMap<string, HandlerLimit> = NO_LIMITS,
     loads?: ReadonlyMap<string, Pick<HelloHandler, 'version' | 'number'>>,
-    seats: readonly Seat[] = [],
+    seats: readonly ClientRegistration[] = [],
   ): void {
-    for (const name of [...windows.keys(), ...limits.keys()]) this.#announced(name)
+    for (const name of [...windows.keys(), ...limits.keys()]) this.#ensureHandler(name)
     let sum = 0
     const handlers = this.#handlers.map(({ name }): HelloHandler => {
       const window = windows.get(name)
@@ -249,25 +250,25 @@ export class ForwardingLink implements LinkWorker, Origin {
     const window = Math.min(ITEMS_MAX, sum, this.held + room)
     const wants = { events: false, traces: true, tenants: true, ...(seats.length > 0 && { seats }) } as const
     const text = JSON.stringify({ worker, window, handlers, running: [], ...wants } satisfies Hello)
-    const left = this.#untold
-    if (text === this.#said && left === undefined) return
-    this.#said = text
+    const left = this.#unreportedRuns
+    if (text === this.#lastHello && left === undefined) return
+    this.#lastHello = text
     this.#worker = worker
-    this.#untold = undefined
-    this.#hello =
+    this.#unreportedRuns = undefined
+    this.#pendingHello =
       left === undefined
         ? text
         : JSON.stringify({ ...JSON.parse(text), left: left.map(run => run.attemptName) } satisfies Hello)
   }
 
   /** Relays a local client's list of attempts to the peer, after any outcomes that the client sent earlier. */
-  kept(question: Question, attempts: string): void {
-    this.#endOutcomes()
-    writeRollCall(this.#lines, { ...question, asker: '' }, attempts)
+  sendAttemptList(query: AttemptQuery, attempts: string): void {
+    this.#flushOutcomes()
+    writeReconciliation(this.#outgoing, { ...query, asker: '' }, attempts)
     this.#host.requestTurnEnd()
   }
 
-  #announced(name: string): Announced {
+  #ensureHandler(name: string): AnnouncedHandler {
     let handler = this.#byName.get(name)
     if (handler === undefined) {
       handler = { name, held: 0 }
@@ -280,7 +281,7 @@ export class ForwardingLink implements LinkWorker, Origin {
   /**
    * Handles the peer's shutdown notice. Running attempts are retained for its successor, and queued runs are returned.
    */
-  #leave(): void {
+  #onPeerLeaving(): void {
     if (this.#host.isClosing) return
     const left: ForwardedRun[] = []
     for (const run of [...this.#forwardedRuns.values()]) {
@@ -290,59 +291,60 @@ export class ForwardingLink implements LinkWorker, Origin {
       }
       if (this.#host.isAtClient(run)) continue
       this.#forget(run)
-      this.#host.left.keep(this.node, run)
+      this.#host.detached.retain(this.node, run)
       left.push(run)
     }
-    this.#untold = left
+    this.#unreportedRuns = left
     this.#host.opened(this)
   }
 
   /** Calls `ready` if this turn produced messages for the peer. */
   endTurn(): void {
-    const isNothing = this.#hello === undefined && this.#outcomeCount === 0 && this.#lines.position === 0
+    const isNothing =
+      this.#pendingHello === undefined && this.#outcomeCount === 0 && this.#outgoing.position === 0
     if (!isNothing) this.#ready?.()
   }
 
   // --- RunOrigin
 
-  carried(run: ForwardedRun, worker: string): void {
-    writeCarrier(this.#lines, run.remoteHandle, worker)
+  reportWorker(run: ForwardedRun, worker: string): void {
+    writeCarrier(this.#outgoing, run.remoteHandle, worker)
     this.#host.requestTurnEnd()
   }
 
   started(run: ForwardedRun, at: number): void {
     run.reports.startedAt = at
-    this.#lines.u8(MESSAGE.started)
-    this.#lines.varuint(run.remoteHandle)
-    this.#lines.f64(at)
+    this.#outgoing.u8(MESSAGE.started)
+    this.#outgoing.varuint(run.remoteHandle)
+    this.#outgoing.f64(at)
     this.#host.requestTurnEnd()
   }
 
   progress(run: ForwardedRun, json: string): void {
-    this.#line(MESSAGE.progress, run, json)
+    this.#writeJsonReport(MESSAGE.progress, run, json)
   }
 
   log(run: ForwardedRun, json: string): void {
-    this.#line(MESSAGE.log, run, json)
+    this.#writeJsonReport(MESSAGE.log, run, json)
   }
 
-  said(run: ForwardedRun, bytes: Uint8Array): void {
-    run.reports.said(bytes, this.#host.clock.monotonic())
-    this.#lines.u8(MESSAGE.steps)
-    this.#lines.varuint(run.remoteHandle)
-    this.#lines.lenBytes(bytes)
+  reportSteps(run: ForwardedRun, bytes: Uint8Array): void {
+    run.reports.addStepMessage(bytes, this.#host.clock.monotonic())
+    this.#outgoing.u8(MESSAGE.steps)
+    this.#outgoing.varuint(run.remoteHandle)
+    this.#outgoing.lenBytes(bytes)
     // Flush early, because large step results from many runs could exceed the frame size.
-    if (this.#lines.position > STEP_BYTES_MAX) this.#ready?.()
+    if (this.#outgoing.position > STEP_BYTES_MAX) this.#ready?.()
     this.#host.requestTurnEnd()
   }
 
-  answer(run: ForwardedRun, outcome: OutcomeMessage): void {
+  reportOutcome(run: ForwardedRun, outcome: OutcomeMessage): void {
     const { remoteHandle } = run
     invariant(this.#forwardedRuns.get(remoteHandle) === run, 'a run is answered once, and over its own link')
     this.#forget(run)
     run.origin = undefined
     copyOutcome(this.#outcomes, remoteHandle, outcome)
-    if (++this.#outcomeCount === ITEMS_MAX) this.#endOutcomes()
+    if (++this.#outcomeCount === ITEMS_MAX) this.#flushOutcomes()
     this.#host.requestTurnEnd()
   }
 
@@ -353,32 +355,32 @@ export class ForwardingLink implements LinkWorker, Origin {
     handler.held--
   }
 
-  #line(type: number, run: ForwardedRun, json: string): void {
-    this.#lines.u8(type)
-    this.#lines.varuint(run.remoteHandle)
-    this.#lines.utf8(json)
+  #writeJsonReport(type: number, run: ForwardedRun, json: string): void {
+    this.#outgoing.u8(type)
+    this.#outgoing.varuint(run.remoteHandle)
+    this.#outgoing.utf8(json)
     this.#host.requestTurnEnd()
   }
 
-  #endOutcomes(): void {
+  #flushOutcomes(): void {
     if (this.#outcomeCount === 0) return
-    this.#lines.u8(MESSAGE.outcomes)
-    this.#lines.varuint(this.#outcomeCount)
-    this.#lines.bytes(this.#outcomes.view())
+    this.#outgoing.u8(MESSAGE.outcomes)
+    this.#outgoing.varuint(this.#outcomeCount)
+    this.#outgoing.bytes(this.#outcomes.view())
     this.#outcomes.reset()
     this.#outcomeCount = 0
   }
 
-  #runs(reader: ByteReader): void {
+  #readRuns(reader: ByteReader): void {
     const count = reader.varuint()
     if (count > ITEMS_MAX) throw new CorruptBytes(`${count} runs in a message`)
-    for (let i = 0; i < count; i++) this.#take(readRun(reader))
+    for (let i = 0; i < count; i++) this.#acceptRun(readRun(reader))
     this.#traces.clear()
     this.#tenants.clear()
     this.#resumes.clear()
   }
 
-  #take(message: RunMessage): void {
+  #acceptRun(message: RunMessage): void {
     if (!this.#open) return
     const handler = this.#handlers[message.handler]
     if (handler === undefined) {
@@ -386,16 +388,22 @@ export class ForwardingLink implements LinkWorker, Origin {
     }
     if (this.#forwardedRuns.has(message.handle)) throw new CorruptBytes(`run ${message.handle} came twice`)
     const tenant = this.#tenants.get(message.handle)
-    const told = tenant === undefined ? message : { ...message, tenant }
+    const withTenant = tenant === undefined ? message : { ...message, tenant }
     const left = this.#offered.size === 0 ? undefined : this.#offered.get(nameOfAttempt(message))
     if (left !== undefined) return this.#resume(left, message)
-    const run = new ForwardedRun(handler.name, told, this, this.#worker, this.#traces.get(message.handle))
+    const run = new ForwardedRun(
+      handler.name,
+      withTenant,
+      this,
+      this.#worker,
+      this.#traces.get(message.handle),
+    )
     this.#forwardedRuns.set(message.handle, run)
     handler.held++
     const resume = this.#resumes.get(message.handle)
-    if (resume !== undefined) this.#host.resumed(run, resume)
-    else if (this.held > ITEMS_MAX) this.answer(run, bareOutcome(0, 'unstarted'))
-    else this.#host.arrived(run)
+    if (resume !== undefined) this.#host.onRunResumed(run, resume)
+    else if (this.held > ITEMS_MAX) this.reportOutcome(run, bareOutcome(0, 'unstarted'))
+    else this.#host.onRunReceived(run)
   }
 
   /**
@@ -407,10 +415,11 @@ export class ForwardingLink implements LinkWorker, Origin {
     run.remoteHandle = handle
     run.origin = this
     this.#forwardedRuns.set(handle, run)
-    this.#announced(run.name).held++
-    if (!this.#host.left.resume(run, this, this.#lines)) return this.answer(run, bareOutcome(0, 'lost'))
+    this.#ensureHandler(run.name).held++
+    if (!this.#host.detached.resume(run, this, this.#outgoing))
+      return this.reportOutcome(run, bareOutcome(0, 'lost'))
     // Workflow messages may have arrived for the run while it was detached.
-    const news = steps === undefined ? undefined : newsIn(steps)
-    if (news !== undefined && this.#forwardedRuns.has(handle)) this.#host.news(run, news)
+    const news = steps === undefined ? undefined : extractStepUpdate(steps)
+    if (news !== undefined && this.#forwardedRuns.has(handle)) this.#host.relayStepUpdate(run, news)
   }
 }

@@ -12,16 +12,16 @@ import { RunQueue } from './run-queue.ts'
 import type { Workers } from './workers.ts'
 
 /** Maximum runs of one handler that are dispatched before the next handler's turn. */
-const TURN_MAX = 64
+const BATCH_MAX = 64
 
 export class HandlerQueues<R extends DueRun> {
   readonly #queueMax: number
-  readonly #workers: Pick<Workers<R>, 'run' | 'room'>
+  readonly #workers: Pick<Workers<R>, 'hasHandler' | 'freeCapacity'>
   readonly #host: Pick<OwnRunsHost<R>, 'noWorker'>
   /** The queues by handler name. */
   readonly #queues = new RecentMap<string, RunQueue<R>>()
   /** The non-empty queues whose handler has a worker, in round-robin order. */
-  readonly #turns = new Deque<RunQueue<R>>()
+  readonly #rotation = new Deque<RunQueue<R>>()
   #queuedCount = 0
 
   constructor(queueMax: number, workers: Workers<R>, host: OwnRunsHost<R>) {
@@ -48,14 +48,14 @@ export class HandlerQueues<R extends DueRun> {
   hold(name: string): void {
     const queue = this.#queueOf(name)
     queue.held++
-    if (!queue.told) this.#joinTurns(queue)
+    if (!queue.reportedNoWorker) this.#joinRotation(queue)
   }
 
   release(name: string): void {
     const queue = this.#queues.get(name)
     invariant(queue !== undefined && queue.held > 0, 'only a held run is released')
     queue.held--
-    if (queue.told) this.#forgetEmpty(queue.name)
+    if (queue.reportedNoWorker) this.#deleteIfEmpty(queue.name)
   }
 
   /** Adds the run to the end of its handler's queue, or with `isFirst` to the front. */
@@ -64,7 +64,7 @@ export class HandlerQueues<R extends DueRun> {
     run.place = 'queued'
     run.queue = queue
     this.#queuedCount++
-    if (!queue.told) this.#joinTurns(queue)
+    if (!queue.reportedNoWorker) this.#joinRotation(queue)
     if (isFirst) queue.unshift(run)
     else queue.push(run)
   }
@@ -78,47 +78,50 @@ export class HandlerQueues<R extends DueRun> {
   withdraw(run: R, queue: HandlerQueue): void {
     this.#queuedCount--
     queue.withdraw(run)
-    if (queue.told) this.#forgetEmpty(queue.name)
+    if (queue.reportedNoWorker) this.#deleteIfEmpty(queue.name)
   }
 
-  bringBack(name: string, tenant: string | undefined): void {
-    for (const queue of this.#queues.values()) if (handlerOf(queue.name) === name) queue.bringBack(tenant)
+  unthrottle(name: string, tenant: string | undefined): void {
+    for (const queue of this.#queues.values()) if (handlerOf(queue.name) === name) queue.unthrottle(tenant)
   }
 
   /** Serves the queues until none makes progress. `dispatch` takes at most `max` runs from a queue, and returns how many it took. */
   serve(dispatch: (queue: RunQueue<R>, max: number) => number): void {
-    if (this.#turns.length === 0) return
+    if (this.#rotation.length === 0) return
     // When workers have little room, each handler gets an equal share.
-    const turn = Math.min(TURN_MAX, Math.max(1, Math.floor(this.#workers.room / this.#turns.length)))
-    for (let idle = 0; idle < this.#turns.length; ) {
-      const queue = this.#turns.shift() as RunQueue<R>
+    const turn = Math.min(
+      BATCH_MAX,
+      Math.max(1, Math.floor(this.#workers.freeCapacity / this.#rotation.length)),
+    )
+    for (let idle = 0; idle < this.#rotation.length; ) {
+      const queue = this.#rotation.shift() as RunQueue<R>
       const count = dispatch(queue, turn)
       if (count > 0) idle = 0
-      if (queue.waiting > 0 && (count > 0 || this.#workers.run(queue.name))) {
-        this.#turns.push(queue)
+      if (queue.waiting > 0 && (count > 0 || this.#workers.hasHandler(queue.name))) {
+        this.#rotation.push(queue)
         if (count === 0) idle++
-      } else this.#leaveTurns(queue)
+      } else this.#leaveRotation(queue)
     }
   }
 
   /** A worker has announced the handler. */
   workerAdded(name: string): void {
     const queue = this.#queues.get(name)
-    if (queue?.told !== true) return
-    queue.told = false
-    this.#joinTurns(queue)
+    if (queue?.reportedNoWorker !== true) return
+    queue.reportedNoWorker = false
+    this.#joinRotation(queue)
     this.#host.noWorker(name, 0)
   }
 
   /** A worker no longer runs the handler. A queue that is in the rotation is checked on its next turn. */
   workerRemoved(name: string): void {
     const queue = this.#queues.get(name)
-    if (queue !== undefined && !queue.inTurns && !queue.told) this.#leaveTurns(queue)
+    if (queue !== undefined && !queue.inRotation && !queue.reportedNoWorker) this.#leaveRotation(queue)
   }
 
   withoutWorker(): Array<{ name: string; waiting: number }> {
     return [...this.#queues.values()]
-      .filter(({ name, due }) => due > 0 && !this.#workers.run(name))
+      .filter(({ name, due }) => due > 0 && !this.#workers.hasHandler(name))
       .map(({ name, due }) => ({ name, waiting: due }))
   }
 
@@ -151,25 +154,25 @@ export class HandlerQueues<R extends DueRun> {
     return queue
   }
 
-  #forgetEmpty(name: string): void {
+  #deleteIfEmpty(name: string): void {
     if (this.#queues.get(name)?.due === 0) this.#queues.delete(name)
   }
 
-  #joinTurns(queue: RunQueue<R>): void {
-    if (queue.inTurns) return
-    queue.inTurns = true
-    this.#turns.push(queue)
+  #joinRotation(queue: RunQueue<R>): void {
+    if (queue.inRotation) return
+    queue.inRotation = true
+    this.#rotation.push(queue)
   }
 
   /** Removes a queue from the rotation, because it is empty or no worker has its handler. */
-  #leaveTurns(queue: RunQueue<R>): void {
-    queue.inTurns = false
-    if (this.#workers.run(queue.name)) return
+  #leaveRotation(queue: RunQueue<R>): void {
+    queue.inRotation = false
+    if (this.#workers.hasHandler(queue.name)) return
     if (queue.due === 0) {
       this.#queues.delete(queue.name)
       return
     }
-    queue.told = true
+    queue.reportedNoWorker = true
     this.#host.noWorker(queue.name, queue.due)
   }
 }

@@ -9,7 +9,7 @@ import type { Resume } from '../../model/wire/roll-call.ts'
 import {
   type AbortReason,
   bareOutcome,
-  deathIn,
+  deathCauseOf,
   type OutcomeMessage,
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -79,7 +79,7 @@ export class InFlightAttempts<R extends DueRun> {
     if (this.#permits.size === 0) return
     const permit = this.#permits.get(handle)
     this.#permits.delete(handle)
-    permit?.give(hasBegun)
+    permit?.release(hasBegun)
   }
 
   start(run: R, credit: Credit<R>, payloadBytes: number): void {
@@ -104,7 +104,7 @@ export class InFlightAttempts<R extends DueRun> {
     this.#permits.delete(handle)
     run.handle = this.newHandle()
     if (permit !== undefined) this.#permits.set(run.handle, permit)
-    to.worker.goOn(run, to, { ...client, lines })
+    to.worker.resumeAttempt(run, to, { ...client, lines })
   }
 
   abort(run: R, reason: AbortReason): boolean {
@@ -122,12 +122,12 @@ export class InFlightAttempts<R extends DueRun> {
     if (this.#permits.size > 0) this.#permits.get(attempt.handle)?.begin()
     this.#parts.hostOf(attempt.run).started(attempt.run, at)
     // Clock skew between nodes could make the elapsed time negative.
-    const ranMs = attempt.goesOn ? Math.max(0, this.#clock.now() - at) : 0
+    const ranMs = attempt.isResumed ? Math.max(0, this.#clock.now() - at) : 0
     if (attempt.timeoutMs > 0) this.#deadlines.set(attempt, Math.max(1, attempt.timeoutMs - ranMs))
   }
 
   ended(attempt: Attempt<R>, outcome: OutcomeMessage): void {
-    const { run, over } = attempt
+    const { run, endedLabel: over } = attempt
     this.releasePermit(attempt.handle, outcome.kind !== 'unstarted')
     const host = this.#parts.hostOf(run)
     if (over !== undefined) {
@@ -135,14 +135,14 @@ export class InFlightAttempts<R extends DueRun> {
       return host.lateEnd(run, over, attempt.number, outcome)
     }
     this.untrack(attempt)
-    if (outcome.kind === 'lost') host.lost(run, deathIn(outcome))
+    if (outcome.kind === 'lost') host.lost(run, deathCauseOf(outcome))
     else if (outcome.kind === 'unstarted') this.returnUnstarted(run, outcome)
     else host.outcome(run, outcome)
   }
 
   /** Ends an attempt whose worker has disconnected. */
   lose(attempt: Attempt<R>, death: string | undefined): void {
-    const { run, over, number, handle, credit } = attempt
+    const { run, endedLabel: over, number, handle, credit } = attempt
     const host = this.#parts.hostOf(run)
     const mayHaveBegun = credit.worker.mayHaveBegun(attempt)
     this.releasePermit(handle, mayHaveBegun)
@@ -150,7 +150,7 @@ export class InFlightAttempts<R extends DueRun> {
       this.#deadlines.cancel(attempt)
       return host.lateEnd(run, over, number, undefined)
     }
-    attempt.over = ''
+    attempt.endedLabel = ''
     this.untrack(attempt)
     if (mayHaveBegun) host.lost(run, death)
     else host.outcome(run, bareOutcome(handle, 'unstarted'))
@@ -174,7 +174,7 @@ export class InFlightAttempts<R extends DueRun> {
   }
 
   #expire(due: ReadonlyArray<Attempt<R>>): void {
-    const isOver = ({ over }: Attempt<R>): boolean => over !== undefined
+    const isOver = ({ endedLabel: over }: Attempt<R>): boolean => over !== undefined
     for (const { credit, handle } of due.filter(isOver)) {
       const { worker } = credit
       if (worker.attempts.has(handle)) worker.onStuck()

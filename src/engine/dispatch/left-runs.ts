@@ -9,54 +9,59 @@
 import type { ByteWriter } from '../../lib/bytes.ts'
 import type { OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
-import { keptOutcome } from './attempt-reports.ts'
-import type { ForwardedRun, Origin } from './forwarded-run.ts'
+import { cloneOutcome } from './attempt-reports.ts'
+import type { ForwardedRun, RunOrigin } from './forwarded-run.ts'
 
 /**
  * How long a run is retained after it was detached or last offered. Must exceed the time that a slot can be without an
  * engine.
  */
-export const KEPT_MS = 20_000
-const LOOK_MS = 1000
+export const DETACHED_RETENTION_MS = 20_000
+const EXPIRY_CHECK_INTERVAL_MS = 1000
 
-interface Left {
+interface DetachedRun {
   readonly node: string
   readonly run: ForwardedRun
   outcome: OutcomeMessage | undefined
   until: number
 }
 
-export class LeftRuns implements Origin {
+export class DetachedRuns implements RunOrigin {
   readonly #clock: Pick<Clock, 'monotonic' | 'setTimer'>
-  readonly #giveUp: (run: ForwardedRun) => void
-  readonly #runs = new Map<ForwardedRun, Left>()
+  readonly #abandon: (run: ForwardedRun) => void
+  readonly #runs = new Map<ForwardedRun, DetachedRun>()
   #timer: Timer | undefined
 
   /** `abandon` is called for an expired run, which a local worker may still be executing. */
-  constructor(clock: Pick<Clock, 'monotonic' | 'setTimer'>, giveUp: (run: ForwardedRun) => void) {
+  constructor(clock: Pick<Clock, 'monotonic' | 'setTimer'>, abandon: (run: ForwardedRun) => void) {
     this.#clock = clock
-    this.#giveUp = giveUp
+    this.#abandon = abandon
   }
 
   get size(): number {
     return this.#runs.size
   }
 
-  keep(node: string, run: ForwardedRun): void {
-    const left: Left = { node, run, outcome: undefined, until: this.#clock.monotonic() + KEPT_MS }
-    this.#runs.set(run, left)
+  retain(node: string, run: ForwardedRun): void {
+    const detached: DetachedRun = {
+      node,
+      run,
+      outcome: undefined,
+      until: this.#clock.monotonic() + DETACHED_RETENTION_MS,
+    }
+    this.#runs.set(run, detached)
     run.origin = this
-    this.#timer ??= this.#clock.setTimer(LOOK_MS, () => this.#look())
+    this.#timer ??= this.#clock.setTimer(EXPIRY_CHECK_INTERVAL_MS, () => this.#expire())
   }
 
   /** Returns the node's detached runs, to be offered to its new engine, and extends their retention. */
   offer(node: string): readonly ForwardedRun[] {
-    const until = this.#clock.monotonic() + KEPT_MS
+    const until = this.#clock.monotonic() + DETACHED_RETENTION_MS
     const runs: ForwardedRun[] = []
-    for (const left of this.#runs.values()) {
-      if (left.node !== node) continue
-      left.until = until
-      runs.push(left.run)
+    for (const detached of this.#runs.values()) {
+      if (detached.node !== node) continue
+      detached.until = until
+      runs.push(detached.run)
     }
     return runs
   }
@@ -65,13 +70,13 @@ export class LeftRuns implements Origin {
    * Hands a run to the engine that reclaimed it, and writes the buffered reports to `out`. Returns false if the run has
    * expired.
    */
-  resume(run: ForwardedRun, to: Origin, out: ByteWriter): boolean {
-    const left = this.#runs.get(run)
-    if (left === undefined) return false
+  resume(run: ForwardedRun, to: RunOrigin, out: ByteWriter): boolean {
+    const detached = this.#runs.get(run)
+    if (detached === undefined) return false
     this.#runs.delete(run)
-    run.tellCarrier()
+    run.reportWorker()
     run.reports.replay(out, run.remoteHandle, this.#clock.monotonic())
-    if (left.outcome !== undefined) to.answer(run, left.outcome)
+    if (detached.outcome !== undefined) to.reportOutcome(run, detached.outcome)
     return true
   }
 
@@ -80,21 +85,22 @@ export class LeftRuns implements Origin {
     this.#timer = undefined
   }
 
-  #look(): void {
+  #expire(): void {
     this.#timer = undefined
     const now = this.#clock.monotonic()
     for (const [run, { until }] of this.#runs) {
       if (until > now) continue
       this.#runs.delete(run)
       run.origin = undefined
-      this.#giveUp(run)
+      this.#abandon(run)
     }
-    if (this.#runs.size > 0) this.#timer = this.#clock.setTimer(LOOK_MS, () => this.#look())
+    if (this.#runs.size > 0)
+      this.#timer = this.#clock.setTimer(EXPIRY_CHECK_INTERVAL_MS, () => this.#expire())
   }
 
   // --- RunOrigin
 
-  carried(): void {}
+  reportWorker(): void {}
 
   started(run: ForwardedRun, at: number): void {
     run.reports.startedAt = at
@@ -108,12 +114,12 @@ export class LeftRuns implements Origin {
     run.reports.log(json)
   }
 
-  said(run: ForwardedRun, bytes: Uint8Array): void {
-    run.reports.said(bytes.slice(), this.#clock.monotonic())
+  reportSteps(run: ForwardedRun, bytes: Uint8Array): void {
+    run.reports.addStepMessage(bytes.slice(), this.#clock.monotonic())
   }
 
-  answer(run: ForwardedRun, outcome: OutcomeMessage): void {
-    const left = this.#runs.get(run)
-    if (left !== undefined) left.outcome = keptOutcome(outcome)
+  reportOutcome(run: ForwardedRun, outcome: OutcomeMessage): void {
+    const detached = this.#runs.get(run)
+    if (detached !== undefined) detached.outcome = cloneOutcome(outcome)
   }
 }

@@ -11,40 +11,40 @@
  */
 
 import type { DueRun, HandlerQueue } from './due-run.ts'
-import { type Admit, TenantTurns, type Withdrawn } from './tenant-turns.ts'
+import { type Admit, type StaleEntryCounter, TenantQueues } from './tenant-turns.ts'
 
 /** The queue is compacted when stale entries outnumber live entries by more than this. */
 const WITHDRAWN_MAX = 64
 /** While runs of a lower priority are waiting, they get one in this many dispatches. */
-export const LOWER_EVERY = 20
+export const LOW_PRIORITY_INTERVAL = 20
 /** The queue key for runs without a tenant. */
 const NO_TENANT = ''
 
-interface SamePriority<R extends DueRun> {
+interface PriorityLevel<R extends DueRun> {
   readonly priority: number
-  readonly own: TenantTurns<R>
-  readonly forwarded: TenantTurns<R>
+  readonly own: TenantQueues<R>
+  readonly forwarded: TenantQueues<R>
 }
 
 export class RunQueue<R extends DueRun> implements HandlerQueue {
   readonly name: string
   /** Sorted by descending priority. Most queues have only one priority. */
-  #priorities: Array<SamePriority<R>> = []
-  readonly #withdrawn: Withdrawn = { count: 0 }
+  #priorities: Array<PriorityLevel<R>> = []
+  readonly #withdrawn: StaleEntryCounter = { count: 0 }
   #waiting = 0
   #forwardedWaiting = 0
   /** The number of queued runs per tenant, excluding runs without a tenant. */
   readonly #byTenant = new Map<string, number>()
-  #ofTenants = 0
+  #withTenantCount = 0
   /** The number of runs dispatched ahead of lower priorities since a lower priority was last served. */
-  #before = 0
+  #highPriorityStreak = 0
   #wasForwarded = true
   /** The number of due runs that wait outside this queue, for a worker with the handler or for queue capacity. */
   held = 0
   /** True while this queue is in the round-robin rotation of handlers. */
-  inTurns = false
+  inRotation = false
   /** True if the user has been warned that no worker has this handler. */
-  told = false
+  reportedNoWorker = false
 
   constructor(name: string) {
     this.name = name
@@ -71,34 +71,34 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
 
   /** Counts the tenant's queued runs. An undefined `tenant` means the runs without a tenant. */
   waitingOf(tenant: string | undefined): number {
-    return tenant === undefined ? this.#waiting - this.#ofTenants : (this.#byTenant.get(tenant) ?? 0)
+    return tenant === undefined ? this.#waiting - this.#withTenantCount : (this.#byTenant.get(tenant) ?? 0)
   }
 
   /** True if any queued run has a tenant. */
   get hasTenants(): boolean {
-    return this.#ofTenants > 0
+    return this.#withTenantCount > 0
   }
 
   push(run: R): void {
-    this.#turnsOf(run).push(run, run.tenant ?? NO_TENANT)
+    this.#tenantQueuesOf(run).push(run, run.tenant ?? NO_TENANT)
     this.#added(run)
   }
 
   /** Puts a run before the others of its priority. */
   unshift(run: R): void {
-    this.#turnsOf(run).unshift(run, run.tenant ?? NO_TENANT)
+    this.#tenantQueuesOf(run).unshift(run, run.tenant ?? NO_TENANT)
     this.#added(run)
   }
 
   /** Resumes serving a tenant that a limit had throttled. An undefined `tenant` means the runs without a tenant. */
-  bringBack(tenant: string | undefined): void {
-    for (const { own } of this.#priorities) own.bringBack(tenant ?? NO_TENANT)
+  unthrottle(tenant: string | undefined): void {
+    for (const { own } of this.#priorities) own.unthrottle(tenant ?? NO_TENANT)
   }
 
   /** Removes and returns the next run. Forwarded runs bypass `admit`. */
   shift(admit?: Admit): R | undefined {
     if (this.#forwardedWaiting === 0) return this.shiftOwn(admit)
-    for (const { own, forwarded } of this.#inOrder(true)) {
+    for (const { own, forwarded } of this.#levelsToServe(true)) {
       const run = this.#wasForwarded
         ? (own.take(admit) ?? forwarded.take())
         : (forwarded.take() ?? own.take(admit))
@@ -110,10 +110,10 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   /** Removes and returns the next run that this engine owns. */
   shiftOwn(admit?: Admit): R | undefined {
     if (this.#priorities.length === 1) {
-      const run = (this.#priorities[0] as SamePriority<R>).own.take(admit)
+      const run = (this.#priorities[0] as PriorityLevel<R>).own.take(admit)
       return run === undefined ? undefined : this.#taken(run)
     }
-    for (const { own } of this.#inOrder(false)) {
+    for (const { own } of this.#levelsToServe(false)) {
       const run = own.take(admit)
       if (run !== undefined) return this.#taken(run)
     }
@@ -131,18 +131,18 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   }
 
   /** Returns the priority levels in the order in which to try them for this dispatch. */
-  #inOrder(withForwarded: boolean): ReadonlyArray<SamePriority<R>> {
+  #levelsToServe(withForwarded: boolean): ReadonlyArray<PriorityLevel<R>> {
     const all = this.#priorities
     if (all.length < 2) return all
-    const headOf = ({ own, forwarded }: SamePriority<R>): number =>
+    const headOf = ({ own, forwarded }: PriorityLevel<R>): number =>
       Math.min(
         own.head() ?? Number.POSITIVE_INFINITY,
         (withForwarded && forwarded.head()) || Number.POSITIVE_INFINITY,
       )
     const waiting = all.filter(each => headOf(each) < Number.POSITIVE_INFINITY)
     if (waiting.length < 2) return waiting
-    if (++this.#before < LOWER_EVERY) return waiting
-    this.#before = 0
+    if (++this.#highPriorityStreak < LOW_PRIORITY_INTERVAL) return waiting
+    this.#highPriorityStreak = 0
     const [, ...lower] = waiting
     const first = lower.reduce((a, b) => (headOf(b) < headOf(a) ? b : a))
     return [first, ...waiting.filter(each => each !== first)]
@@ -158,9 +158,9 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     this.#waiting++
     if (run.isForwarded) this.#forwardedWaiting++
     const { tenant } = run
-    run.queuedFor = tenant
+    run.queuedTenant = tenant
     if (tenant === undefined) return
-    this.#ofTenants++
+    this.#withTenantCount++
     this.#byTenant.set(tenant, (this.#byTenant.get(tenant) ?? 0) + 1)
   }
 
@@ -171,10 +171,10 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
   #removed(run: R): void {
     this.#waiting--
     if (run.isForwarded) this.#forwardedWaiting--
-    const { queuedFor } = run
-    run.queuedFor = undefined
+    const { queuedTenant: queuedFor } = run
+    run.queuedTenant = undefined
     if (queuedFor === undefined) return
-    this.#ofTenants--
+    this.#withTenantCount--
     const left = (this.#byTenant.get(queuedFor) ?? 0) - 1
     if (left > 0) this.#byTenant.set(queuedFor, left)
     else this.#byTenant.delete(queuedFor)
@@ -187,22 +187,22 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     }
   }
 
-  #turnsOf(run: R): TenantTurns<R> {
+  #tenantQueuesOf(run: R): TenantQueues<R> {
     const { own, forwarded } = this.#priorityOf(run.priority)
     return run.isForwarded ? forwarded : own
   }
 
-  #priorityOf(priority: number): SamePriority<R> {
+  #priorityOf(priority: number): PriorityLevel<R> {
     let at = 0
     for (const known of this.#priorities) {
       if (known.priority === priority) return known
       if (known.priority < priority) break
       at++
     }
-    const added: SamePriority<R> = {
+    const added: PriorityLevel<R> = {
       priority,
-      own: new TenantTurns<R>(this.#withdrawn),
-      forwarded: new TenantTurns<R>(this.#withdrawn),
+      own: new TenantQueues<R>(this.#withdrawn),
+      forwarded: new TenantQueues<R>(this.#withdrawn),
     }
     this.#priorities.splice(at, 0, added)
     return added

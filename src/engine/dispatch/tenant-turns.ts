@@ -13,20 +13,20 @@ import type { DueRun } from './due-run.ts'
 export type Admit = (tenant: string) => Admission
 
 /** Counts the stale entries of withdrawn runs. All tenant queues of one handler share the counter. */
-export interface Withdrawn {
+export interface StaleEntryCounter {
   count: number
 }
 
 /** One tenant's FIFO queue. Each entry stores the run's handle, and is stale once the run's handle has changed. */
-class Line<R extends DueRun> {
+class TenantQueue<R extends DueRun> {
   readonly tenant: string
   readonly #runs = new Deque<R>()
   readonly #handles = new Deque<number>()
-  readonly #withdrawn: Withdrawn
+  readonly #withdrawn: StaleEntryCounter
   /** True while the queue is out of the rotation because its tenant has reached a limit. */
-  isAside = false
+  isThrottled = false
 
-  constructor(tenant: string, withdrawn: Withdrawn) {
+  constructor(tenant: string, withdrawn: StaleEntryCounter) {
     this.tenant = tenant
     this.#withdrawn = withdrawn
   }
@@ -80,37 +80,37 @@ class Line<R extends DueRun> {
   }
 }
 
-export class TenantTurns<R extends DueRun> {
-  readonly #withdrawn: Withdrawn
-  readonly #lines = new Map<string, Line<R>>()
+export class TenantQueues<R extends DueRun> {
+  readonly #withdrawn: StaleEntryCounter
+  readonly #queues = new Map<string, TenantQueue<R>>()
   /** The unthrottled queues in round-robin order. A queue may be empty if its runs were withdrawn. */
-  readonly #turns = new Deque<Line<R>>()
+  readonly #rotation = new Deque<TenantQueue<R>>()
   /** The most recently used queue. If only one queue exists, this is always that queue. */
-  #latest: Line<R> | undefined
+  #latest: TenantQueue<R> | undefined
   /** The queue of a requeued run, which is served once ahead of the rotation. */
-  #first: Line<R> | undefined
+  #first: TenantQueue<R> | undefined
 
-  constructor(withdrawn: Withdrawn) {
+  constructor(withdrawn: StaleEntryCounter) {
     this.#withdrawn = withdrawn
   }
 
   push(run: R, tenant: string): void {
-    this.#lineOf(tenant).push(run)
+    this.#queueOf(tenant).push(run)
   }
 
   /** Queues the run so that it is dispatched next. */
   unshift(run: R, tenant: string): void {
-    const line = this.#lineOf(tenant)
-    line.unshift(run)
-    if (!line.isAside) this.#first = line
+    const queue = this.#queueOf(tenant)
+    queue.unshift(run)
+    if (!queue.isThrottled) this.#first = queue
   }
 
   /** Returns a throttled tenant to the rotation. */
-  bringBack(tenant: string): void {
-    const line = this.#lines.get(tenant)
-    if (line?.isAside !== true) return
-    line.isAside = false
-    this.#turns.push(line)
+  unthrottle(tenant: string): void {
+    const queue = this.#queues.get(tenant)
+    if (queue?.isThrottled !== true) return
+    queue.isThrottled = false
+    this.#rotation.push(queue)
   }
 
   /** Returns the handle of the next run, or undefined if no run can be dispatched. */
@@ -121,66 +121,66 @@ export class TenantTurns<R extends DueRun> {
   /** Removes and returns the next run that `admit` allows. */
   take(admit?: Admit): R | undefined {
     // Fast path: most handlers have no tenants, so there is nothing to rotate.
-    if (admit === undefined && this.#lines.size === 1) return this.#latest?.take()
-    for (let line = this.#next(); line !== undefined; line = this.#next()) {
-      const admission = admit === undefined ? 'yes' : admit(line.tenant)
+    if (admit === undefined && this.#queues.size === 1) return this.#latest?.take()
+    for (let queue = this.#next(); queue !== undefined; queue = this.#next()) {
+      const admission = admit === undefined ? 'yes' : admit(queue.tenant)
       if (admission === 'all') return undefined
-      const isFirst = line === this.#first
+      const isFirst = queue === this.#first
       this.#first = undefined
-      if (!isFirst) this.#turns.shift()
+      if (!isFirst) this.#rotation.shift()
       if (admission === 'yes') {
-        const run = line.shift()
-        if (!isFirst) this.#turnOver(line)
+        const run = queue.shift()
+        if (!isFirst) this.#rotate(queue)
         return run
       }
       if (isFirst) continue
-      line.isAside = true
+      queue.isThrottled = true
     }
     return undefined
   }
 
   clearWithdrawn(): void {
-    for (const line of this.#lines.values()) {
-      line.clearWithdrawn()
-      if (line.isAside && line.head() === undefined) this.#forget(line)
+    for (const queue of this.#queues.values()) {
+      queue.clearWithdrawn()
+      if (queue.isThrottled && queue.head() === undefined) this.#delete(queue)
     }
   }
 
   /** Returns the next non-empty queue in the rotation. */
-  #next(): Line<R> | undefined {
+  #next(): TenantQueue<R> | undefined {
     if (this.#first !== undefined) {
       if (this.#first.head() !== undefined) return this.#first
       this.#first = undefined
     }
-    for (let line = this.#turns.peek(); line !== undefined; line = this.#turns.peek()) {
-      if (line.head() !== undefined) return line
-      this.#turns.shift()
-      this.#forget(line)
+    for (let queue = this.#rotation.peek(); queue !== undefined; queue = this.#rotation.peek()) {
+      if (queue.head() !== undefined) return queue
+      this.#rotation.shift()
+      this.#delete(queue)
     }
     return undefined
   }
 
-  #turnOver(line: Line<R>): void {
-    if (line.head() === undefined) this.#forget(line)
-    else this.#turns.push(line)
+  #rotate(queue: TenantQueue<R>): void {
+    if (queue.head() === undefined) this.#delete(queue)
+    else this.#rotation.push(queue)
   }
 
-  #lineOf(tenant: string): Line<R> {
+  #queueOf(tenant: string): TenantQueue<R> {
     if (this.#latest?.tenant === tenant) return this.#latest
-    let line = this.#lines.get(tenant)
-    if (line === undefined) {
-      line = new Line<R>(tenant, this.#withdrawn)
-      this.#lines.set(tenant, line)
-      this.#turns.push(line)
+    let queue = this.#queues.get(tenant)
+    if (queue === undefined) {
+      queue = new TenantQueue<R>(tenant, this.#withdrawn)
+      this.#queues.set(tenant, queue)
+      this.#rotation.push(queue)
     }
-    this.#latest = line
-    return line
+    this.#latest = queue
+    return queue
   }
 
-  #forget({ tenant }: Line<R>): void {
-    this.#lines.delete(tenant)
+  #delete({ tenant }: TenantQueue<R>): void {
+    this.#queues.delete(tenant)
     // The fast path in `take` needs `#latest` to be the only remaining queue.
-    if (this.#lines.size === 1) for (const line of this.#lines.values()) this.#latest = line
+    if (this.#queues.size === 1) for (const queue of this.#queues.values()) this.#latest = queue
     else if (this.#latest?.tenant === tenant) this.#latest = undefined
   }
 }

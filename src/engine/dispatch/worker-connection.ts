@@ -16,15 +16,15 @@ import { type HandlerLimit, isHandlerLimit } from '../../model/task/limits.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
 import { ITEMS_MAX, MESSAGE } from '../../model/wire/frame.ts'
 import {
+  type AttemptQuery,
   areNames,
-  areSeats,
+  areRegistrations,
+  type ClientRegistration,
   isCount,
-  type Question,
   type Resume,
-  readKept,
-  type Seat,
+  readAttemptReport,
+  writeReconciliation,
   writeResume,
-  writeRollCall,
 } from '../../model/wire/roll-call.ts'
 import { STEPS_MESSAGE_MAX } from '../../model/wire/steps.ts'
 import {
@@ -33,9 +33,9 @@ import {
   type Hello,
   type HelloHandler,
   isCancelReason,
-  LEAVES,
   type OutcomeMessage,
   readOutcome,
+  SHUTDOWN_HANDLE,
 } from '../../model/wire/worker-protocol.ts'
 import type { DispatcherHost, DueRun, WorkerName } from './due-run.ts'
 
@@ -50,7 +50,7 @@ const ENGINE_NAME = /^[0-9a-f]{32}\/\d+$/
 const NAME_MAX = 200
 const NAME_BYTES_MAX = 3 * NAME_MAX
 /** The latest time that a Date can represent, in epoch ms. */
-const INSTANT_MAX = 8.64e15
+const TIMESTAMP_MAX = 8.64e15
 
 /** The flow-control state of one handler on one worker. */
 export interface Credit<R extends DueRun> {
@@ -58,7 +58,7 @@ export interface Credit<R extends DueRun> {
   readonly handler: number
   window: number
   /** Within a process, the labelled and unlabelled names of a handler share this counter. */
-  readonly taken: Taken
+  readonly usage: CreditUsage
   /** True if the worker has unregistered the handler. */
   isGone: boolean
   limit: HandlerLimit | undefined
@@ -68,7 +68,7 @@ export interface Credit<R extends DueRun> {
 }
 
 /** Counts the runs of one handler that a worker holds. */
-export interface Taken {
+export interface CreditUsage {
   used: number
 }
 
@@ -82,11 +82,11 @@ export class Attempt<R extends DueRun> {
   readonly timeoutMs: number
   readonly payloadBytes: number
   /** The offset of the run's message in this turn's buffer. */
-  readonly from: number
+  readonly messageOffset: number
   isSent = false
   isStarted = false
   /** True if the attempt was first dispatched by another engine or over another connection. */
-  goesOn = false
+  isResumed = false
   /** Set if the resumed attempt is running on a client. */
   resume: Resume | undefined = undefined
   /** The number of log lines that this engine has received for the attempt. */
@@ -94,37 +94,37 @@ export class Attempt<R extends DueRun> {
   /** The ID of the attempt's timer in `AttemptDeadlines`, or 0 if it has none. */
   deadline = 0
   /** Set to the run's label when the engine ends the attempt. From then on, the worker's outcome no longer counts. */
-  over: string | undefined = undefined
+  endedLabel: string | undefined = undefined
   /**
    * True if the attempt ended because its run was cancelled. A step that finishes afterwards must still be compensated.
    */
   isCancelled = false
 
-  constructor(run: R, credit: Credit<R>, payloadBytes: number, from: number) {
+  constructor(run: R, credit: Credit<R>, payloadBytes: number, messageOffset: number) {
     this.run = run
     this.handle = run.handle
     this.credit = credit
     this.number = run.attempt
     this.timeoutMs = run.timeoutMs
     this.payloadBytes = payloadBytes
-    this.from = from
+    this.messageOffset = messageOffset
   }
 }
 
 export interface ConnectionHost<R extends DueRun>
-  extends Pick<DispatcherHost<R>, 'progress' | 'log' | 'said'> {
+  extends Pick<DispatcherHost<R>, 'progress' | 'log' | 'onStepMessage'> {
   /** Appends the run's protocol message to `out`. */
   write(run: R, out: ByteWriter, handle: number, handler: number): void
   /** Called when the number of runs that the worker holds has changed. */
-  loaded(): void
+  onLoadChanged(): void
   /** Called when the worker's handlers or windows have changed. */
-  announced(connection: WorkerConnection<R>): void
+  onHello(connection: WorkerConnection<R>): void
   /** Called when the worker registers or replaces the named handler. */
   handlerChanged(name: string): void
   /** Called with the attempts that the worker retains for an engine that has stopped or is stopping. */
-  left(connection: WorkerConnection<R>, names: ReadonlySet<string>): void
+  onDetachedAttempts(connection: WorkerConnection<R>, names: ReadonlySet<string>): void
   /** Called when a client responds to a query for its attempts. */
-  kept(connection: WorkerConnection<R>, question: Question, attempts: string): void
+  onAttemptList(connection: WorkerConnection<R>, query: AttemptQuery, attempts: string): void
   started(attempt: Attempt<R>, at: number): void
   ended(attempt: Attempt<R>, outcome: OutcomeMessage): void
   /** Called when the connection closes. `death` describes how the worker died, if known. */
@@ -150,13 +150,13 @@ export class WorkerConnection<R extends DueRun> {
   readonly #messages = new ByteWriter(4096)
   #aborts: Array<{ readonly handle: number; readonly reason: AbortReason }> = []
   /** Buffered step updates and attempt reconciliation messages. */
-  readonly #news = new ByteWriter(1024)
-  #seats: readonly Seat[] = []
+  readonly #updates = new ByteWriter(1024)
+  #registrations: readonly ClientRegistration[] = []
   /** True if any run dispatched in this turn resumes an attempt on a client. */
   #hasResumes = false
   #strayCount = 0
-  #tellsStarts = false
-  #handsOver = false
+  #reportsStarts = false
+  #supportsStepHandover = false
   #graceMs: number | undefined
   /**
    * Called when an aborted run exceeds its grace period. The channel's owner sets this callback to close the
@@ -180,22 +180,22 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   /** The registrations of the clients that this connection reaches. */
-  get seats(): readonly Seat[] {
-    return this.#seats
+  get registrations(): readonly ClientRegistration[] {
+    return this.#registrations
   }
 
   /** True for a direct session with a client that keeps its attempts across disconnects. */
   get isClient(): boolean {
-    return !this.isRemote && this.#seats.length > 0
+    return !this.isRemote && this.#registrations.length > 0
   }
 
   /** Returns the registration of the client that runs the attempt, if known. */
-  seatOf({ run }: Attempt<R>): Seat | undefined {
-    return this.#seats.find(({ worker }) => worker === run.by?.worker)
+  registrationOf({ run }: Attempt<R>): ClientRegistration | undefined {
+    return this.#registrations.find(({ worker }) => worker === run.by?.worker)
   }
 
   /** How many more attempts the worker can accept. */
-  get room(): number {
+  get freeCapacity(): number {
     return this.#window - this.#attempts.size - this.#reserved
   }
 
@@ -210,7 +210,7 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   /** The number of attempts that the worker holds or is about to receive. */
-  get taken(): number {
+  get attemptCount(): number {
     return this.#attempts.size + this.#reserved
   }
 
@@ -238,7 +238,7 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   /** Returns true if the worker has this handler, even if it has no capacity. */
-  runs(name: string): boolean {
+  hasHandler(name: string): boolean {
     const credit = this.#credits.get(name)
     return this.#open && credit !== undefined && !credit.isGone
   }
@@ -248,10 +248,10 @@ export class WorkerConnection<R extends DueRun> {
    * malformed.
    */
   handleMessage(type: number, reader: ByteReader): boolean {
-    if (type === MESSAGE.outcomes) this.#outcomes(reader)
-    else if (type === MESSAGE.started) this.#started(reader)
-    else if (type === MESSAGE.carrier) this.#carried(reader)
-    else if (type === MESSAGE.kept) this.#host.kept(this, ...readKept(reader))
+    if (type === MESSAGE.outcomes) this.#readOutcomes(reader)
+    else if (type === MESSAGE.started) this.#readStarted(reader)
+    else if (type === MESSAGE.carrier) this.#readAssignedWorker(reader)
+    else if (type === MESSAGE.kept) this.#host.onAttemptList(this, ...readAttemptReport(reader))
     else if (type === MESSAGE.progress || type === MESSAGE.log) {
       const attempt = this.#attempts.get(reader.varuint())
       const json = reader.utf8(LINE_BYTES_MAX)
@@ -260,23 +260,23 @@ export class WorkerConnection<R extends DueRun> {
       if (type === MESSAGE.log) {
         attempt.lines++
         this.#host.log(attempt.run, json)
-      } else if (attempt.over === undefined) this.#host.progress(attempt.run, json)
+      } else if (attempt.endedLabel === undefined) this.#host.progress(attempt.run, json)
     } else if (type === MESSAGE.steps) {
       const attempt = this.#attempts.get(reader.varuint())
       const bytes = reader.lenBytes(STEPS_MESSAGE_MAX)
-      if (attempt?.isSent === true && (attempt.over === undefined || attempt.isCancelled))
-        this.#host.said(attempt.run, bytes, attempt.isCancelled)
-    } else if (type === MESSAGE.hello) this.#hello(parseHello(reader.utf8(HELLO_BYTES_MAX)))
+      if (attempt?.isSent === true && (attempt.endedLabel === undefined || attempt.isCancelled))
+        this.#host.onStepMessage(attempt.run, bytes, attempt.isCancelled)
+    } else if (type === MESSAGE.hello) this.#onHello(parseHello(reader.utf8(HELLO_BYTES_MAX)))
     else return false
     return true
   }
 
   /** Reserves credit for a run. */
   reserve(credit: Credit<R>, payloadBytes: number): void {
-    credit.taken.used++
+    credit.usage.used++
     this.#reserved++
     this.#inFlightBytes += payloadBytes
-    this.#host.loaded()
+    this.#host.onLoadChanged()
   }
 
   /** Releases the credit of a run that will not be dispatched. */
@@ -297,10 +297,10 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   /** Reserves credit and dispatches an attempt that is already running on the other side of this connection. */
-  goOn(run: R, credit: Credit<R>, resume: Resume | undefined): void {
+  resumeAttempt(run: R, credit: Credit<R>, resume: Resume | undefined): void {
     this.reserve(credit, run.payloadBytes)
     const attempt = this.start(run, credit, run.payloadBytes)
-    attempt.goesOn = true
+    attempt.isResumed = true
     attempt.resume = resume
     attempt.lines = resume?.lines ?? 0
     if (resume !== undefined) this.#hasResumes = true
@@ -311,7 +311,7 @@ export class WorkerConnection<R extends DueRun> {
    * it never is.
    */
   abort(attempt: Attempt<R>, label: string, reason: AbortReason): boolean {
-    attempt.over = label
+    attempt.endedLabel = label
     attempt.isCancelled = isCancelReason(reason)
     if (attempt.isSent) this.#aborts.push({ handle: attempt.handle, reason })
     else if (this.#attempts.delete(attempt.handle)) this.#free(attempt.credit, attempt.payloadBytes)
@@ -322,49 +322,49 @@ export class WorkerConnection<R extends DueRun> {
    * Announces this engine's shutdown. A peer engine responds with the attempts that it retains, and a client switches
    * to another gateway.
    */
-  leave(): void {
-    if (this.#open) this.#aborts.push({ handle: LEAVES, reason: 'elsewhere' })
+  announceShutdown(): void {
+    if (this.#open) this.#aborts.push({ handle: SHUTDOWN_HANDLE, reason: 'elsewhere' })
   }
 
   /** Tells a worker of this node to start no further steps. */
   handOverSteps(): void {
-    if (this.#handsOver && !this.isRemote && !this.isClient) this.leave()
+    if (this.#supportsStepHandover && !this.isRemote && !this.isClient) this.announceShutdown()
   }
 
   /** Removes the attempt from this connection without aborting it. */
   detach(attempt: Attempt<R>): void {
-    attempt.over = ''
+    attempt.endedLabel = ''
     if (this.#attempts.delete(attempt.handle)) this.#free(attempt.credit, attempt.payloadBytes)
   }
 
   /** Notifies the client that no engine is tracking the attempt. */
-  tellLeft(handle: number): void {
-    this.#news.u8(MESSAGE.left)
-    this.#news.varuint(handle)
+  notifyDetached(handle: number): void {
+    this.#updates.u8(MESSAGE.left)
+    this.#updates.varuint(handle)
   }
 
-  ask(question: Question): void {
-    writeRollCall(this.#news, question)
+  queryAttempts(query: AttemptQuery): void {
+    writeReconciliation(this.#updates, query)
   }
 
   /** Sends a workflow step update to the attempt's handler. */
-  news(handle: number, bytes: Uint8Array): void {
-    this.#news.u8(MESSAGE.news)
-    this.#news.varuint(handle)
-    this.#news.lenBytes(bytes)
+  sendStepUpdate(handle: number, bytes: Uint8Array): void {
+    this.#updates.u8(MESSAGE.news)
+    this.#updates.varuint(handle)
+    this.#updates.lenBytes(bytes)
   }
 
   /** Appends this turn's runs, step updates and aborts. */
   takeOutgoing(out: ByteWriter): void {
     if (this.#starting.length > 0) {
-      if (this.#wantsTraces) this.#takeTraces(out)
-      if (this.#wantsTenants) this.#takeTenants(out)
-      if (this.#hasResumes) this.#takeResumes(out)
-      this.#takeRuns(out)
+      if (this.#wantsTraces) this.#writeTraces(out)
+      if (this.#wantsTenants) this.#writeTenants(out)
+      if (this.#hasResumes) this.#writeResumes(out)
+      this.#writeRuns(out)
     }
-    if (this.#news.position > 0) {
-      out.bytes(this.#news.view())
-      this.#news.reset()
+    if (this.#updates.position > 0) {
+      out.bytes(this.#updates.view())
+      this.#updates.reset()
     }
     if (this.#aborts.length === 0) return
     for (const { handle, reason } of this.#aborts) {
@@ -376,8 +376,8 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   /** Returns true if the worker may have invoked the attempt's handler. */
-  mayHaveBegun({ isSent, isStarted, goesOn }: Attempt<R>): boolean {
-    return goesOn || (isSent && (isStarted || !this.#tellsStarts))
+  mayHaveBegun({ isSent, isStarted, isResumed: goesOn }: Attempt<R>): boolean {
+    return goesOn || (isSent && (isStarted || !this.#reportsStarts))
   }
 
   /** Called when the channel has closed. Safe to call twice. */
@@ -391,17 +391,17 @@ export class WorkerConnection<R extends DueRun> {
 
   /** Discards the connection's state after all of its attempts have ended. */
   clear(): void {
-    this.#seats = []
+    this.#registrations = []
     this.#credits.clear()
     this.#attempts.clear()
     this.#starting = []
     this.#messages.reset()
-    this.#news.reset()
+    this.#updates.reset()
     this.#aborts = []
   }
 
-  #takeTraces(out: ByteWriter): void {
-    for (const { run, handle, over } of this.#starting) {
+  #writeTraces(out: ByteWriter): void {
+    for (const { run, handle, endedLabel: over } of this.#starting) {
       const trace = over === undefined ? run.trace : undefined
       if (trace === undefined) continue
       out.u8(MESSAGE.trace)
@@ -410,9 +410,9 @@ export class WorkerConnection<R extends DueRun> {
     }
   }
 
-  #takeTenants(out: ByteWriter): void {
-    for (const { run, handle, over } of this.#starting) {
-      const tenant = over === undefined ? run.isFor : undefined
+  #writeTenants(out: ByteWriter): void {
+    for (const { run, handle, endedLabel: over } of this.#starting) {
+      const tenant = over === undefined ? run.reportedTenant : undefined
       if (tenant === undefined) continue
       out.u8(MESSAGE.tenant)
       out.varuint(handle)
@@ -420,32 +420,32 @@ export class WorkerConnection<R extends DueRun> {
     }
   }
 
-  #takeResumes(out: ByteWriter): void {
+  #writeResumes(out: ByteWriter): void {
     this.#hasResumes = false
-    for (const { handle, over, resume } of this.#starting)
+    for (const { handle, endedLabel: over, resume } of this.#starting)
       if (over === undefined && resume !== undefined) writeResume(out, handle, resume)
   }
 
-  #takeRuns(out: ByteWriter): void {
+  #writeRuns(out: ByteWriter): void {
     const starting = this.#starting
     const end = this.#messages.position
     const bytes = this.#messages.view()
     for (let first = 0; first < starting.length; ) {
-      const from = (starting[first] as Attempt<R>).from
+      const from = (starting[first] as Attempt<R>).messageOffset
       let next = first
       let dropped = 0
       let to = from
       while (next < starting.length && next - first < ITEMS_MAX && to - from < RUNS_BYTES_MAX) {
         const attempt = starting[next] as Attempt<R>
-        if (attempt.over === undefined) attempt.isSent = true
+        if (attempt.endedLabel === undefined) attempt.isSent = true
         else dropped++
-        to = starting[++next]?.from ?? end
+        to = starting[++next]?.messageOffset ?? end
       }
       if (next - first > dropped) {
         out.u8(MESSAGE.runs)
         out.varuint(next - first - dropped)
         if (dropped === 0) out.slice(bytes, from, to)
-        else for (let i = first; i < next; i++) this.#takeUnlessOver(out, bytes, i, end)
+        else for (let i = first; i < next; i++) this.#writeUnlessEnded(out, bytes, i, end)
       }
       first = next
     }
@@ -453,22 +453,23 @@ export class WorkerConnection<R extends DueRun> {
     this.#messages.reset()
   }
 
-  #takeUnlessOver(out: ByteWriter, bytes: Uint8Array, at: number, end: number): void {
+  #writeUnlessEnded(out: ByteWriter, bytes: Uint8Array, at: number, end: number): void {
     const attempt = this.#starting[at] as Attempt<R>
-    if (attempt.over === undefined) out.slice(bytes, attempt.from, this.#starting[at + 1]?.from ?? end)
+    if (attempt.endedLabel === undefined)
+      out.slice(bytes, attempt.messageOffset, this.#starting[at + 1]?.messageOffset ?? end)
   }
 
-  #hello(hello: Hello): void {
+  #onHello(hello: Hello): void {
     if (!this.#open) return
     for (const [handler, each] of hello.handlers.entries()) {
       const { name, window, gone: isGone = false, limit, version = 1, number = 1 } = each
       const known = this.#credits.get(name)
-      const said = { window: isGone ? 0 : Math.min(window, WINDOW_MAX), isGone, limit, version, number }
+      const declared = { window: isGone ? 0 : Math.min(window, WINDOW_MAX), isGone, limit, version, number }
       const isSame = known?.isGone === false && known.version === version && known.number === number
       if (!isGone && !isSame) this.#host.handlerChanged(name)
       if (known === undefined)
-        this.#credits.set(name, { worker: this, handler, taken: this.#takenOf(name), ...said })
-      else if (known.handler === handler) Object.assign(known, said)
+        this.#credits.set(name, { worker: this, handler, usage: this.#usageOf(name), ...declared })
+      else if (known.handler === handler) Object.assign(known, declared)
       else throw new CorruptBytes(`a hello that moves handler "${name}" from ${known.handler} to ${handler}`)
     }
     const name = typeof hello.worker === 'string' ? hello.worker.slice(0, NAME_MAX) : ''
@@ -479,46 +480,47 @@ export class WorkerConnection<R extends DueRun> {
     this.#wantsEvents = hello.events
     this.#wantsTraces = hello.traces === true
     this.#wantsTenants = hello.tenants === true
-    this.#tellsStarts = hello.tellsStarts === true
-    this.#handsOver = hello.handsOver === true
+    this.#reportsStarts = hello.tellsStarts === true
+    this.#supportsStepHandover = hello.handsOver === true
     this.#graceMs = hello.graceMs
-    this.#seats = hello.seats ?? []
-    this.#host.announced(this)
-    if (hello.left !== undefined) this.#host.left(this, new Set(hello.left))
+    this.#registrations = hello.seats ?? []
+    this.#host.onHello(this)
+    if (hello.left !== undefined) this.#host.onDetachedAttempts(this, new Set(hello.left))
   }
 
   /**
    * Returns the usage counter for a handler name. Names on a peer engine never share one, because they may belong to
    * different workers.
    */
-  #takenOf(name: string): Taken {
+  #usageOf(name: string): CreditUsage {
     const plain = this.isRemote ? undefined : this.#credits.get(handlerOf(name))
-    return plain?.taken ?? { used: 0 }
+    return plain?.usage ?? { used: 0 }
   }
 
-  #carried(reader: ByteReader): void {
+  #readAssignedWorker(reader: ByteReader): void {
     const attempt = this.#attempts.get(reader.varuint())
     const worker = reader.utf8(NAME_BYTES_MAX).slice(0, NAME_MAX)
-    if (attempt === undefined || !attempt.isSent || attempt.over !== undefined || !this.isRemote) return
+    if (attempt === undefined || !attempt.isSent || attempt.endedLabel !== undefined || !this.isRemote) return
     attempt.run.by = { node: this.#name.node, worker }
   }
 
-  #started(reader: ByteReader): void {
+  #readStarted(reader: ByteReader): void {
     const attempt = this.#attempts.get(reader.varuint())
     const at = reader.f64()
-    if (!isInstant(at)) throw new CorruptBytes(`started at ${at}`)
-    if (attempt === undefined || !attempt.isSent || attempt.isStarted || attempt.over !== undefined) return
+    if (!isTimestamp(at)) throw new CorruptBytes(`started at ${at}`)
+    if (attempt === undefined || !attempt.isSent || attempt.isStarted || attempt.endedLabel !== undefined)
+      return
     attempt.isStarted = true
     this.#host.started(attempt, at)
   }
 
-  #outcomes(reader: ByteReader): void {
+  #readOutcomes(reader: ByteReader): void {
     const count = reader.varuint()
     if (count > ITEMS_MAX) throw new CorruptBytes(`${count} outcomes in a message`)
     for (let i = 0; i < count; i++) {
       const outcome = readOutcome(reader)
       const { handle, startedAt, endedAt } = outcome
-      if (!isInstant(startedAt) || !isInstant(endedAt)) {
+      if (!isTimestamp(startedAt) || !isTimestamp(endedAt)) {
         throw new CorruptBytes(`an outcome from ${startedAt} to ${endedAt}`)
       }
       const attempt = this.#attempts.get(handle)
@@ -533,14 +535,14 @@ export class WorkerConnection<R extends DueRun> {
   }
 
   #free(credit: Credit<R>, payloadBytes: number): void {
-    credit.taken.used--
+    credit.usage.used--
     this.#inFlightBytes -= payloadBytes
-    this.#host.loaded()
+    this.#host.onLoadChanged()
   }
 }
 
-function isInstant(at: number): boolean {
-  return at >= 0 && at <= INSTANT_MAX
+function isTimestamp(at: number): boolean {
+  return at >= 0 && at <= TIMESTAMP_MAX
 }
 
 function parseHello(text: string): Hello {
@@ -557,7 +559,7 @@ function parseHello(text: string): Hello {
   }
   if (graceMs !== undefined && !isCount(graceMs)) throw new CorruptBytes(`a hello with a grace of ${graceMs}`)
   if (!areNames(left)) throw new CorruptBytes('a hello with attempts without names')
-  if (!areSeats(seats)) throw new CorruptBytes('a hello with seats that can not be read')
+  if (!areRegistrations(seats)) throw new CorruptBytes('a hello with seats that can not be read')
   return hello as Hello
 }
 

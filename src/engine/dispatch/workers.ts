@@ -3,10 +3,10 @@
  * worker is another engine, and is used only if no local worker has capacity.
  */
 
-import { type HandlerLimit, strictest } from '../../model/task/limits.ts'
-import { handlerOf, processIn } from '../../model/task/policy-text.ts'
+import { type HandlerLimit, strictestLimit } from '../../model/task/limits.ts'
+import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
 import type { ProcessView } from '../../model/task/views.ts'
-import type { Seat } from '../../model/wire/roll-call.ts'
+import type { ClientRegistration } from '../../model/wire/roll-call.ts'
 import type { DueRun } from './due-run.ts'
 import type { Credit, WorkerConnection } from './worker-connection.ts'
 
@@ -57,32 +57,32 @@ export class Workers<R extends DueRun> {
    * Returns the registrations of the clients that use this engine as their gateway, including those that just
    * disconnected.
    */
-  localSeats(): Seat[] {
-    return this.#local.flatMap(({ seats }) => seats)
+  localRegistrations(): ClientRegistration[] {
+    return this.#local.flatMap(({ registrations: seats }) => seats)
   }
 
   /** Returns the most recent session of a local client. */
   sessionOf(client: string): WorkerConnection<R> | undefined {
-    return this.#local.findLast(({ seats }) => seats[0]?.worker === client)
+    return this.#local.findLast(({ registrations: seats }) => seats[0]?.worker === client)
   }
 
   /** Returns true if any worker has this handler. */
-  run(name: string): boolean {
-    return this.runsLocally(name) || this.#remote.some(worker => worker.runs(name))
+  hasHandler(name: string): boolean {
+    return this.hasLocalHandler(name) || this.#remote.some(worker => worker.hasHandler(name))
   }
 
   /** Returns true if the given node has its own workers for the handler. */
-  runsAt(node: string, name: string): boolean {
-    return this.#remote.some(worker => worker.node === node && worker.runs(name))
+  hasHandlerOn(node: string, name: string): boolean {
+    return this.#remote.some(worker => worker.node === node && worker.hasHandler(name))
   }
 
-  runsLocally(name: string): boolean {
-    return this.#local.some(worker => worker.runs(name))
+  hasLocalHandler(name: string): boolean {
+    return this.#local.some(worker => worker.hasHandler(name))
   }
 
   /** Returns the credit of the next local worker that can accept a run of this handler. */
   localCredit(name: string): Credit<R> | undefined {
-    const at = this.#taker(this.#local, this.#nextLocal, name)
+    const at = this.#findAvailable(this.#local, this.#nextLocal, name)
     if (at === undefined) return undefined
     this.#nextLocal = at + 1
     return this.#local[at]?.credits.get(name)
@@ -90,7 +90,7 @@ export class Workers<R extends DueRun> {
 
   /** Returns the credit of the next remote worker that can accept a run of this handler. */
   remoteCredit(name: string): Credit<R> | undefined {
-    const at = this.#taker(this.#remote, this.#nextRemote, name)
+    const at = this.#findAvailable(this.#remote, this.#nextRemote, name)
     if (at === undefined) return undefined
     this.#nextRemote = at + 1
     return this.#remote[at]?.credits.get(name)
@@ -99,16 +99,16 @@ export class Workers<R extends DueRun> {
   /** Returns the credit of a free worker with at least this handler version. Prefers local workers. */
   creditOfVersion(name: string, version: number): Credit<R> | undefined {
     const workers = [...this].filter(({ credits }) => (credits.get(name)?.version ?? 0) >= version)
-    return workers[this.#taker(workers, 0, name) ?? -1]?.credits.get(name)
+    return workers[this.#findAvailable(workers, 0, name) ?? -1]?.credits.get(name)
   }
 
   /** How many more attempts the workers can accept in total. */
-  get room(): number {
-    return roomOf(this.#local) + roomOf(this.#remote)
+  get freeCapacity(): number {
+    return freeCapacityOf(this.#local) + freeCapacityOf(this.#remote)
   }
 
-  get localRoom(): number {
-    return roomOf(this.#local)
+  get localFreeCapacity(): number {
+    return freeCapacityOf(this.#local)
   }
 
   /** Returns the sorted names of the handlers that any worker has. */
@@ -116,7 +116,7 @@ export class Workers<R extends DueRun> {
     const names = new Set<string>()
     for (const worker of this)
       for (const name of worker.credits.keys())
-        if (processIn(name) === undefined && worker.runs(name)) names.add(name)
+        if (processLabelIn(name) === undefined && worker.hasHandler(name)) names.add(name)
     return [...names].sort()
   }
 
@@ -124,13 +124,13 @@ export class Workers<R extends DueRun> {
   processes(): ProcessView[] {
     const processes = new Map<string, Set<string>>()
     for (const worker of this.#local) {
-      const names = [...worker.credits.keys()].filter(name => worker.runs(name))
-      const reached = new Set(names.filter(name => processIn(name) !== undefined).map(handlerOf))
-      const label = names.map(processIn).find(each => each !== undefined)
+      const names = [...worker.credits.keys()].filter(name => worker.hasHandler(name))
+      const reached = new Set(names.filter(name => processLabelIn(name) !== undefined).map(handlerOf))
+      const label = names.map(processLabelIn).find(each => each !== undefined)
       if (label === undefined) continue
       const handlers = processes.get(label) ?? new Set()
       for (const name of names)
-        if (processIn(name) === undefined && reached.has(handlerOf(name))) handlers.add(name)
+        if (processLabelIn(name) === undefined && reached.has(handlerOf(name))) handlers.add(name)
       processes.set(label, handlers)
     }
     return [...processes].map(([label, handlers]) => ({ label, handlers: [...handlers].sort() }))
@@ -147,13 +147,13 @@ export class Workers<R extends DueRun> {
     const loads = new Map<string, LocalLoad>()
     for (const worker of this.#local) {
       for (const [name, credit] of worker.credits) {
-        if (!worker.runs(name)) continue
+        if (!worker.hasHandler(name)) continue
         const load = loads.get(name) ?? { window: 0, used: 0, version: 1, number: 1 }
         load.version = Math.max(load.version, credit.version)
         load.number = Math.max(load.number, credit.number)
         load.window += credit.window
         // A worker can exceed its window after lowering it. The excess must not count against other workers.
-        load.used += Math.min(credit.taken.used, credit.window)
+        load.used += Math.min(credit.usage.used, credit.window)
         loads.set(name, load)
       }
     }
@@ -162,7 +162,7 @@ export class Workers<R extends DueRun> {
 
   /** Returns the strictest limit that any worker declares for the handler. */
   limitOf(name: string): HandlerLimit | undefined {
-    return strictest([...this].flatMap(({ credits }) => credits.get(name)?.limit ?? []))
+    return strictestLimit([...this].flatMap(({ credits }) => credits.get(name)?.limit ?? []))
   }
 
   /** Returns the strictest limit that local workers declare for each handler. */
@@ -170,7 +170,7 @@ export class Workers<R extends DueRun> {
     const limits = new Map<string, HandlerLimit>()
     for (const { credits } of this.#local)
       for (const [name, { limit }] of credits) {
-        const all = strictest([limits.get(name), limit].flatMap(each => each ?? []))
+        const all = strictestLimit([limits.get(name), limit].flatMap(each => each ?? []))
         if (all !== undefined) limits.set(name, all)
       }
     return limits
@@ -181,21 +181,25 @@ export class Workers<R extends DueRun> {
   }
 
   /** Returns the index of the first worker that can accept a run of this handler, searching circularly from `start`. */
-  #taker(workers: ReadonlyArray<WorkerConnection<R>>, turn: number, name: string): number | undefined {
-    let at = turn
+  #findAvailable(
+    workers: ReadonlyArray<WorkerConnection<R>>,
+    start: number,
+    name: string,
+  ): number | undefined {
+    let at = start
     for (let left = workers.length; left > 0; left--, at++) {
       if (at >= workers.length) at = 0
       const worker = workers[at] as WorkerConnection<R>
       const credit = worker.credits.get(name)
-      if (credit === undefined || credit.taken.used >= credit.window || worker.room <= 0) continue
+      if (credit === undefined || credit.usage.used >= credit.window || worker.freeCapacity <= 0) continue
       if (worker.inFlightBytes < this.#inFlightBytesMax) return at
     }
     return undefined
   }
 }
 
-function roomOf(workers: ReadonlyArray<WorkerConnection<DueRun>>): number {
+function freeCapacityOf(workers: ReadonlyArray<WorkerConnection<DueRun>>): number {
   let room = 0
-  for (const worker of workers) room += Math.max(0, worker.room)
+  for (const worker of workers) room += Math.max(0, worker.freeCapacity)
   return room
 }

@@ -44,7 +44,7 @@ export function isInternal(event: RecordedEvent): event is InternalEvent {
   return event.type in INTERNAL
 }
 
-const OF_RUNS: ReadonlySet<RecordedEvent['type']> = new Set([
+const RUN_EVENT_TYPES: ReadonlySet<RecordedEvent['type']> = new Set([
   'run',
   'retry',
   'failing',
@@ -54,6 +54,6 @@ const OF_RUNS: ReadonlySet<RecordedEvent['type']> = new Set([
 ])
 
 /** Whether the event concerns a task's runs rather than the node. */
-export function isOfRuns({ type }: RecordedEvent): boolean {
-  return OF_RUNS.has(type)
+export function concernsRuns({ type }: RecordedEvent): boolean {
+  return RUN_EVENT_TYPES.has(type)
 }

@@ -15,7 +15,7 @@ export interface EventReader {
 }
 
 /** A task that failed or is overdue. */
-export interface TroubledTask {
+export interface ProblemTask {
   readonly id: string
   readonly handler: string
   readonly recurring: boolean
@@ -26,18 +26,18 @@ export interface TroubledTask {
 /** Receives problems with individual runs. A reader is attached only while an alert is configured. */
 export interface FailureReader {
   /** Called when a run fails permanently or its outcome is unknown. `at` defaults to now. */
-  failed(task: TroubledTask, attempts: number, error: string, at?: number): void
+  failed(task: ProblemTask, attempts: number, error: string, at?: number): void
   /** Called every few seconds while a task that another node owns is due and has no known attempt. */
-  overdue(task: TroubledTask, dueAt: number): void
+  overdue(task: ProblemTask, dueAt: number): void
   /** Called when a task with `when` cannot run because its dependency failed permanently. */
-  heldUp(task: string, handler: string, by: string, error: string): void
+  blockedByDependency(task: string, handler: string, by: string, error: string): void
 }
 
 export class Events {
   readonly #readers: EventReader[] = []
   /** The readers that define `wantsRuns`. */
   readonly #runReaders: EventReader[] = []
-  troubles: FailureReader | undefined
+  failureReader: FailureReader | undefined
   /** Totals since the engine started. */
   readonly counters = { created: 0, completed: 0, failed: 0, retried: 0, missed: 0, missedMs: 0 }
   /**
@@ -71,11 +71,11 @@ export class Events {
 /** The first this many handlers that run get their own totals. */
 export const HANDLERS_MAX = 100
 /** The name that all further handlers are counted under. */
-export const OTHER = 'other'
+export const OTHER_HANDLERS_LABEL = 'other'
 
 /** Returns a handler's metric label. `known` holds the handlers that already have their own. */
 export function labelOf(name: string, known: { has(name: string): boolean; readonly size: number }): string {
-  return known.has(name) || known.size < HANDLERS_MAX ? name : OTHER
+  return known.has(name) || known.size < HANDLERS_MAX ? name : OTHER_HANDLERS_LABEL
 }
 
 /** Histogram buckets for the start delay. They include the precision guarantees of 100 ms, 1 s and 10 s. */

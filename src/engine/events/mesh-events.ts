@@ -3,11 +3,11 @@
  * nodes' events to local clients. On a standalone node, everything stays local.
  */
 
-import { readable, utf8Of } from '../../lib/bytes.ts'
+import { tryDecode, utf8Of } from '../../lib/bytes.ts'
 import { LongPolls } from '../../lib/long-poll.ts'
 import type { TaskRecord } from '../../model/task/record.ts'
-import type { CallAnswers, CallRequest } from '../../model/wire/calls.ts'
-import { MEMBERS } from '../../model/wire/events.ts'
+import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
+import { MEMBERS_TOPIC } from '../../model/wire/events.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { Topics } from '../../ports/network.ts'
 import type { Events } from './events.ts'
@@ -26,23 +26,24 @@ interface MeshEventsParts {
 }
 
 /** The topic that carries the names of changed shared settings. */
-const SETTINGS = 'settings'
+const SETTINGS_TOPIC = 'settings'
 
 export class MeshEvents {
   readonly #topics: Topics | undefined
   readonly #eventPublisher: EventPublisher
-  readonly watching: Watching
+  readonly feed: EventFeed
   /** The topics with local subscribers, and the topics with subscribers on other nodes. */
-  readonly #here = new Set<string>()
-  readonly #elsewhere = new Set<string>()
+  readonly #localTopics = new Set<string>()
+  readonly #remoteTopics = new Set<string>()
 
   constructor({ clock, events, topics, self, taskOf, settingChanged, requestTurnEnd }: MeshEventsParts) {
     this.#topics = topics
-    this.watching = new Watching({
+    this.feed = new EventFeed({
       clock,
       topics,
       start: () => self().start,
-      heard: (topic, isHeard) => this.#heard(this.#here, topic, isHeard),
+      onSubscriptionChanged: (topic, isSubscribed) =>
+        this.#setSubscribed(this.#localTopics, topic, isSubscribed),
     })
     this.#eventPublisher = new EventPublisher({
       clock,
@@ -50,8 +51,8 @@ export class MeshEvents {
       taskOf,
       requestTurnEnd,
       send: (topic, text) => {
-        this.watching.take(topic, text)
-        if (this.#elsewhere.has(topic)) topics?.publish(topic, Buffer.from(text))
+        this.feed.addBatch(topic, text)
+        if (this.#remoteTopics.has(topic)) topics?.publish(topic, Buffer.from(text))
       },
       runsAreWatched: areWatched => {
         events.watcher = areWatched ? this.#eventPublisher : undefined
@@ -59,31 +60,32 @@ export class MeshEvents {
     })
     events.subscribe(this.#eventPublisher)
     topics?.listen({
-      heard: (topic, isHeard) => this.#heard(this.#elsewhere, topic, isHeard),
+      subscribersChanged: (topic, isSubscribed) =>
+        this.#setSubscribed(this.#remoteTopics, topic, isSubscribed),
       message: (topic, bytes) => {
         // An unreadable message is ignored. Subscribers see it as a gap.
-        const text = readable(() => utf8Of(bytes))
+        const text = tryDecode(() => utf8Of(bytes))
         if (text === undefined) return
-        if (topic === SETTINGS) settingChanged(text)
-        else this.watching.take(topic, text)
+        if (topic === SETTINGS_TOPIC) settingChanged(text)
+        else this.feed.addBatch(topic, text)
       },
     })
   }
 
-  #heard(where: Set<string>, topic: string, isHeard: boolean): void {
-    if (isHeard) where.add(topic)
+  #setSubscribed(where: Set<string>, topic: string, isSubscribed: boolean): void {
+    if (isSubscribed) where.add(topic)
     else where.delete(topic)
-    this.#eventPublisher.heard(topic, this.#here.has(topic) || this.#elsewhere.has(topic))
+    this.#eventPublisher.setSubscribed(topic, this.#localTopics.has(topic) || this.#remoteTopics.has(topic))
   }
 
   /** Subscribes to announcements of changed settings. Returns false if the node has no pub/sub transport. */
   watchSettings(): boolean {
-    this.#topics?.subscribe(SETTINGS)
+    this.#topics?.subscribe(SETTINGS_TOPIC)
     return this.#topics !== undefined
   }
 
-  tellOfSetting(name: string): void {
-    this.#topics?.publish(SETTINGS, Buffer.from(name))
+  announceSettingChange(name: string): void {
+    this.#topics?.publish(SETTINGS_TOPIC, Buffer.from(name))
   }
 
   /** Sends the pending events. Call this at the end of a turn. */
@@ -93,7 +95,7 @@ export class MeshEvents {
 
   stop(): void {
     this.#eventPublisher.stop()
-    this.watching.stop()
+    this.feed.stop()
   }
 }
 
@@ -104,89 +106,90 @@ export class MeshEvents {
 // The node subscribes to a topic while a client polls it, and briefly afterwards. Batches are parsed in the client's
 // thread.
 
-interface WatchingParts {
+interface EventFeedParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   /** Undefined on a standalone node. */
   readonly topics: Topics | undefined
   /** Returns an ID that is unique to this start of the engine. */
   readonly start: () => string
   /** Called when a topic gains its first local subscriber or loses its last. */
-  readonly heard: (topic: string, isHeard: boolean) => void
+  readonly onSubscriptionChanged: (topic: string, isSubscribed: boolean) => void
 }
 
 type WatchRequest = CallRequest<'watch'>
 
 /** The size limits of the buffer and of one response, in characters. */
-const KEPT_MAX = 4 * 1024 * 1024
-const ANSWER_MAX = 1024 * 1024
+const BUFFER_CHARS_MAX = 4 * 1024 * 1024
+const RESPONSE_CHARS_MAX = 1024 * 1024
 /** The node unsubscribes from a topic that no client has polled for this long. */
-const LEAVE_MS = 5000
+const UNSUBSCRIBE_AFTER_MS = 5000
 /** The maximum number of concurrent long polls. */
-const WAITING_MAX = 10_000
+const POLLS_MAX = 10_000
 
-interface Kept {
+interface BufferedBatch {
   readonly topic: string
   readonly text: string
 }
 
-export class Watching {
-  readonly #parts: WatchingParts
-  #kept: Kept[] = []
+export class EventFeed {
+  readonly #parts: EventFeedParts
+  #buffer: BufferedBatch[] = []
   #length = 0
   /** The sequence number of the oldest buffered batch. */
   #first = 0
   /** The waiting polls. They are notified with the topic of each new batch. */
   readonly #polls: LongPolls<string>
   /** For each topic, the number of open polls and the time of the last response. */
-  readonly #wanted = new Map<string, { open: number; at: number }>()
-  #leaving: Timer | undefined
+  readonly #subscriptions = new Map<string, { open: number; at: number }>()
+  #unsubscribeTimer: Timer | undefined
 
-  constructor(parts: WatchingParts) {
+  constructor(parts: EventFeedParts) {
     this.#polls = new LongPolls(parts.clock)
     this.#parts = parts
   }
 
   /** Buffers a local or remote batch, and wakes the polls for its topic. */
-  take(topic: string, text: string): void {
-    if (!this.#wanted.has(topic)) return
-    this.#kept.push({ topic, text })
+  addBatch(topic: string, text: string): void {
+    if (!this.#subscriptions.has(topic)) return
+    this.#buffer.push({ topic, text })
     this.#length += text.length
-    let over = 0
-    while (this.#length > KEPT_MAX) this.#length -= (this.#kept[over++] as Kept).text.length
-    if (over > 0) {
-      this.#kept = this.#kept.slice(over)
-      this.#first += over
+    let evictedCount = 0
+    while (this.#length > BUFFER_CHARS_MAX)
+      this.#length -= (this.#buffer[evictedCount++] as BufferedBatch).text.length
+    if (evictedCount > 0) {
+      this.#buffer = this.#buffer.slice(evictedCount)
+      this.#first += evictedCount
     }
-    this.#polls.tell(topic)
+    this.#polls.notify(topic)
   }
 
   /** Long-polls for batches. A request without `after` returns immediately with the current cursor. */
-  when({ topics, after, waitMs }: WatchRequest): Promise<CallAnswers['watch']> {
-    for (const topic of topics) this.#want(topic)
-    const from = this.#placeOf(after)
-    const answer = (): CallAnswers['watch'] => {
-      this.#answered(topics)
-      return this.#since(from ?? this.#end, topics)
+  poll({ topics, after, waitMs }: WatchRequest): Promise<CallResponses['watch']> {
+    for (const topic of topics) this.#subscribe(topic)
+    const from = this.#parseCursor(after)
+    const respond = (): CallResponses['watch'] => {
+      this.#onPollEnded(topics)
+      return this.#batchesSince(from ?? this.#end, topics)
     }
-    const waits = from !== undefined && this.#since(from, topics).batches.length === 0
-    if (!waits || this.#polls.size >= WAITING_MAX) return Promise.resolve(answer())
-    return this.#polls.wait(waitMs, topic => topics.includes(topic), answer)
+    const waits = from !== undefined && this.#batchesSince(from, topics).batches.length === 0
+    if (!waits || this.#polls.size >= POLLS_MAX) return Promise.resolve(respond())
+    return this.#polls.wait(waitMs, topic => topics.includes(topic), respond)
   }
 
   stop(): void {
-    this.#leaving?.cancel()
+    this.#unsubscribeTimer?.cancel()
   }
 
   get #end(): number {
-    return this.#first + this.#kept.length
+    return this.#first + this.#buffer.length
   }
 
-  #since(from: number, topics: readonly string[]): CallAnswers['watch'] {
+  #batchesSince(from: number, topics: readonly string[]): CallResponses['watch'] {
     const batches: string[] = []
     let length = 0
     let at = Math.max(from, this.#first)
-    for (; at < this.#end && length < ANSWER_MAX; at++) {
-      const { topic, text } = this.#kept[at - this.#first] as Kept
+    for (; at < this.#end && length < RESPONSE_CHARS_MAX; at++) {
+      const { topic, text } = this.#buffer[at - this.#first] as BufferedBatch
       if (!topics.includes(topic)) continue
       batches.push(text)
       length += text.length
@@ -195,50 +198,51 @@ export class Watching {
   }
 
   /** Parses a cursor. Returns undefined if it is missing or comes from another engine. */
-  #placeOf(after: string | undefined): number | undefined {
+  #parseCursor(after: string | undefined): number | undefined {
     const [start, place] = after?.split('-') ?? []
     return start === this.#parts.start() && /^\d{1,15}$/.test(place ?? '') ? Number(place) : undefined
   }
 
-  #want(topic: string): void {
-    const known = this.#wanted.get(topic)
+  #subscribe(topic: string): void {
+    const known = this.#subscriptions.get(topic)
     if (known !== undefined) {
       known.open++
       return
     }
-    this.#wanted.set(topic, { open: 1, at: 0 })
-    if (topic !== MEMBERS) this.#parts.topics?.subscribe(topic)
-    this.#parts.heard(topic, true)
+    this.#subscriptions.set(topic, { open: 1, at: 0 })
+    if (topic !== MEMBERS_TOPIC) this.#parts.topics?.subscribe(topic)
+    this.#parts.onSubscriptionChanged(topic, true)
   }
 
-  #answered(topics: readonly string[]): void {
+  #onPollEnded(topics: readonly string[]): void {
     const now = this.#parts.clock.monotonic()
     for (const topic of topics) {
-      const wanted = this.#wanted.get(topic)
+      const wanted = this.#subscriptions.get(topic)
       if (wanted === undefined) continue
       wanted.open--
       wanted.at = now
     }
-    this.#leaving ??= this.#parts.clock.setTimer(LEAVE_MS, () => this.#leave())
+    this.#unsubscribeTimer ??= this.#parts.clock.setTimer(UNSUBSCRIBE_AFTER_MS, () => this.#unsubscribeIdle())
   }
 
-  #leave(): void {
-    this.#leaving = undefined
+  #unsubscribeIdle(): void {
+    this.#unsubscribeTimer = undefined
     const now = this.#parts.clock.monotonic()
-    let isAsked = false
-    for (const [topic, { open, at }] of this.#wanted) {
+    let wasPolledRecently = false
+    for (const [topic, { open, at }] of this.#subscriptions) {
       if (open > 0) continue
-      if (now - at < LEAVE_MS) isAsked = true
+      if (now - at < UNSUBSCRIBE_AFTER_MS) wasPolledRecently = true
       else {
-        this.#wanted.delete(topic)
-        if (topic !== MEMBERS) this.#parts.topics?.unsubscribe(topic)
-        this.#parts.heard(topic, false)
+        this.#subscriptions.delete(topic)
+        if (topic !== MEMBERS_TOPIC) this.#parts.topics?.unsubscribe(topic)
+        this.#parts.onSubscriptionChanged(topic, false)
       }
     }
-    if (isAsked) this.#leaving = this.#parts.clock.setTimer(LEAVE_MS, () => this.#leave())
-    if (this.#wanted.size > 0) return
+    if (wasPolledRecently)
+      this.#unsubscribeTimer = this.#parts.clock.setTimer(UNSUBSCRIBE_AFTER_MS, () => this.#unsubscribeIdle())
+    if (this.#subscriptions.size > 0) return
     this.#first = this.#end
-    this.#kept = []
+    this.#buffer = []
     this.#length = 0
   }
 }

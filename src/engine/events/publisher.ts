@@ -7,19 +7,24 @@
 import { utf8Of } from '../../lib/bytes.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
-import { durationOf, isShown, type ShownStep, shownState } from '../../model/task/steps/entries.ts'
-import { shownName } from '../../model/task/steps/keys.ts'
-import type { RunView } from '../../model/task/views.ts'
-import { awaitedOf } from '../../model/task/when.ts'
 import {
-  batchText,
+  durationOf,
+  isVisibleStep,
+  type VisibleStep,
+  visibleStateOf,
+} from '../../model/task/steps/entries.ts'
+import { stepDisplayName } from '../../model/task/steps/keys.ts'
+import type { RunView } from '../../model/task/views.ts'
+import { dependencyIdsOf } from '../../model/task/when.ts'
+import {
+  EVENTS_TOPIC,
   type EventError,
-  isOfRuns,
-  MEMBERS,
+  handlerTopic,
+  isRunsTopic,
+  MEMBERS_TOPIC,
   type MeshEvent,
-  OTHERS,
-  RUNS,
-  runsOf,
+  RUNS_TOPIC,
+  serializeBatch,
 } from '../../model/wire/events.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { RecordedEvent } from './event-types.ts'
@@ -38,16 +43,16 @@ interface EventPublisherParts {
 }
 
 /** The minimum interval between batches on one topic. */
-const BATCH_MS = 50
+const BATCH_INTERVAL_MS = 50
 /** These limits keep a batch below the maximum pub/sub message size. */
 const BATCH_EVENTS_MAX = 500
 const BATCH_BYTES_MAX = 48 * 1024
 /** The maximum number of steps listed in a `wait` event. */
-const WAITS_MAX = 10
+const WAIT_STEPS_MAX = 10
 /** Error names and messages are truncated to this many characters. */
-const TEXT_MAX = 300
+const ERROR_CHARS_MAX = 300
 
-type Told = MeshEvent extends infer Event
+type OutgoingEvent = MeshEvent extends infer Event
   ? Event extends MeshEvent
     ? Omit<Event, 'node' | 'at'> & { readonly at?: number }
     : never
@@ -69,37 +74,37 @@ export class EventPublisher {
   readonly #parts: EventPublisherParts
   /** The batch of each topic. Topics without subscribers stay here, so that their numbering continues. */
   readonly #batches = new Map<string, Batch>()
-  readonly #heard = new Set<string>()
+  readonly #subscribedTopics = new Set<string>()
   /** The batches of subscribed topics. `#handlerBatches` is keyed by handler name. */
-  #ofAllRuns: Batch | undefined
-  readonly #ofRuns = new Map<string, Batch>()
-  #ofOthers: Batch | undefined
-  #ofMembers: Batch | undefined
+  #allRunsBatch: Batch | undefined
+  readonly #handlerBatches = new Map<string, Batch>()
+  #otherEventsBatch: Batch | undefined
+  #membersBatch: Batch | undefined
   /** The batches that have something to send. */
-  readonly #open = new Set<Batch>()
+  readonly #pendingBatches = new Set<Batch>()
 
   constructor(parts: EventPublisherParts) {
     this.#parts = parts
   }
 
   /** Sets whether a topic has any local or remote subscriber. */
-  heard(topic: string, isHeard: boolean): void {
-    if (isHeard === this.#heard.has(topic)) return
-    if (isHeard) this.#heard.add(topic)
-    else this.#heard.delete(topic)
-    const batch = isHeard ? this.#batchOf(topic) : undefined
+  setSubscribed(topic: string, isSubscribed: boolean): void {
+    if (isSubscribed === this.#subscribedTopics.has(topic)) return
+    if (isSubscribed) this.#subscribedTopics.add(topic)
+    else this.#subscribedTopics.delete(topic)
+    const batch = isSubscribed ? this.#batchOf(topic) : undefined
     // Events were not counted while there was no subscriber. Skip a number, so that a subscriber returning from a
     // partition sees a gap.
     if (batch !== undefined && batch.texts.length === 0 && batch.next > 0) batch.first = ++batch.next
-    if (topic === OTHERS) this.#ofOthers = batch
-    else if (topic === MEMBERS) this.#ofMembers = batch
-    else if (topic === RUNS) this.#ofAllRuns = batch
-    else if (isOfRuns(topic)) {
-      const name = topic.slice(runsOf('').length)
-      if (batch === undefined) this.#ofRuns.delete(name)
-      else this.#ofRuns.set(name, batch)
+    if (topic === EVENTS_TOPIC) this.#otherEventsBatch = batch
+    else if (topic === MEMBERS_TOPIC) this.#membersBatch = batch
+    else if (topic === RUNS_TOPIC) this.#allRunsBatch = batch
+    else if (isRunsTopic(topic)) {
+      const name = topic.slice(handlerTopic('').length)
+      if (batch === undefined) this.#handlerBatches.delete(name)
+      else this.#handlerBatches.set(name, batch)
     }
-    this.#parts.runsAreWatched(this.#ofAllRuns !== undefined || this.#ofRuns.size > 0)
+    this.#parts.runsAreWatched(this.#allRunsBatch !== undefined || this.#handlerBatches.size > 0)
   }
 
   #batchOf(topic: string): Batch {
@@ -126,34 +131,35 @@ export class EventPublisher {
    * dropped.
    */
   wants(name: string): boolean {
-    const all = this.#ofAllRuns
-    const one = this.#ofRuns.size === 0 ? undefined : this.#ofRuns.get(name)
-    if ((all !== undefined && hasRoom(all)) || (one !== undefined && hasRoom(one))) return true
-    this.lost(name)
+    const all = this.#allRunsBatch
+    const handlerBatch = this.#handlerBatches.size === 0 ? undefined : this.#handlerBatches.get(name)
+    if ((all !== undefined && hasRoom(all)) || (handlerBatch !== undefined && hasRoom(handlerBatch)))
+      return true
+    this.countDropped(name)
     return false
   }
 
   /** Counts a run event of this handler as dropped. */
-  lost(name: string): void {
-    const one = this.#ofRuns.get(name)
-    if (this.#ofAllRuns !== undefined) this.#drop(this.#ofAllRuns)
-    if (one !== undefined) this.#drop(one)
+  countDropped(name: string): void {
+    const handlerBatch = this.#handlerBatches.get(name)
+    if (this.#allRunsBatch !== undefined) this.#drop(this.#allRunsBatch)
+    if (handlerBatch !== undefined) this.#drop(handlerBatch)
   }
 
   scheduled(record: TaskRecord, nextAt = record.nextAt): void {
-    this.#tell(record, {
+    this.#publishRunEvent(record, {
       type: 'scheduled',
       ...taskOf(record),
-      nextAt: awaitedOf(record.definition.schedule) === undefined ? finite(nextAt) : null,
+      nextAt: dependencyIdsOf(record.definition.schedule) === undefined ? finiteOrNull(nextAt) : null,
     })
   }
 
   started(record: TaskRecord, run: Run): void {
-    this.#tell(record, { type: 'start', ...runOf(record, run) })
+    this.#publishRunEvent(record, { type: 'start', ...runOf(record, run) })
   }
 
   retried(record: TaskRecord, run: Run): void {
-    this.#tell(record, {
+    this.#publishRunEvent(record, {
       type: 'retry',
       ...runOf(record, run),
       nextAt: Math.ceil(run.retryAt),
@@ -165,49 +171,55 @@ export class EventPublisher {
   ended(record: TaskRecord, run: Run): () => void {
     const state = run.state as Extract<MeshEvent, { type: 'run' }>['state']
     const startedAt = run.startedAt === 0 ? null : run.startedAt
-    const event: Told = { type: 'run', ...runOf(record, run), state, startedAt, ...errorOf(run) }
-    return () => this.#tell(record, event)
+    const event: OutgoingEvent = { type: 'run', ...runOf(record, run), state, startedAt, ...errorOf(run) }
+    return () => this.#publishRunEvent(record, event)
   }
 
   /**
    * Returns a function that publishes the step's outcome once it is committed. An open step has failed and will be
    * retried.
    */
-  step(record: TaskRecord, run: Run, entry: ShownStep): () => void {
+  step(record: TaskRecord, run: Run, entry: VisibleStep): () => void {
     const { kind, state, at, body } = entry
     const ms = durationOf(entry)
     const isOpen = state === 'open'
-    const event: Told = {
-      ...{ type: 'step', ...runOf(record, run), step: shownName(entry), kind },
+    const event: OutgoingEvent = {
+      ...{ type: 'step', ...runOf(record, run), step: stepDisplayName(entry), kind },
       ...(isOpen
         ? { state: 'retrying', nextAt: Math.ceil(at) }
-        : { state: shownState(entry, true) as 'completed', at: Math.floor(at) }),
+        : { state: visibleStateOf(entry, true) as 'completed', at: Math.floor(at) }),
       ...(ms > 0 ? { ms } : {}),
       ...(state === 'done' || body.length === 0
         ? {}
         : shortError(JSON.parse(utf8Of(body)) as RunView['error'])),
     }
-    return () => this.#tell(record, event)
+    return () => this.#publishRunEvent(record, event)
   }
 
   /** Returns a function that publishes the run's suspension once it is committed. */
   waits(record: TaskRecord, run: Run): () => void {
     const steps: string[] = []
     for (const entry of run.steps?.values() ?? [])
-      if (steps.length < WAITS_MAX && entry.state === 'open' && isShown(entry)) steps.push(shownName(entry))
-    const event: Told = { type: 'wait', ...runOf(record, run), steps, nextAt: finite(Math.ceil(run.retryAt)) }
-    return () => this.#tell(record, event)
+      if (steps.length < WAIT_STEPS_MAX && entry.state === 'open' && isVisibleStep(entry))
+        steps.push(stepDisplayName(entry))
+    const event: OutgoingEvent = {
+      type: 'wait',
+      ...runOf(record, run),
+      steps,
+      nextAt: finiteOrNull(Math.ceil(run.retryAt)),
+    }
+    return () => this.#publishRunEvent(record, event)
   }
 
-  wentOn(record: TaskRecord, run: Run): void {
-    this.#tell(record, { type: 'go-on', ...runOf(record, run) })
+  resumed(record: TaskRecord, run: Run): void {
+    this.#publishRunEvent(record, { type: 'go-on', ...runOf(record, run) })
   }
 
-  #tell({ definition }: TaskRecord, event: Told): void {
-    const text = this.#textOf(event)
-    if (this.#ofAllRuns !== undefined) this.#add(this.#ofAllRuns, text)
-    const one = this.#ofRuns.get(definition.name)
-    if (one !== undefined) this.#add(one, text)
+  #publishRunEvent({ definition }: TaskRecord, event: OutgoingEvent): void {
+    const text = this.#serialize(event)
+    if (this.#allRunsBatch !== undefined) this.#add(this.#allRunsBatch, text)
+    const handlerBatch = this.#handlerBatches.get(definition.name)
+    if (handlerBatch !== undefined) this.#add(handlerBatch, text)
   }
 
   // --- other events
@@ -215,15 +227,15 @@ export class EventPublisher {
   read(event: RecordedEvent): void {
     if (event.type === 'member') {
       const { node: member, store, state } = event
-      if (this.#ofMembers !== undefined)
-        this.#add(this.#ofMembers, this.#textOf({ type: 'member', member, store, state }))
-    } else if (this.#ofOthers !== undefined) {
-      const told = this.#toldOf(event)
-      if (told !== undefined) this.#add(this.#ofOthers, this.#textOf(told))
+      if (this.#membersBatch !== undefined)
+        this.#add(this.#membersBatch, this.#serialize({ type: 'member', member, store, state }))
+    } else if (this.#otherEventsBatch !== undefined) {
+      const outgoing = this.#toOutgoingEvent(event)
+      if (outgoing !== undefined) this.#add(this.#otherEventsBatch, this.#serialize(outgoing))
     }
   }
 
-  #toldOf(event: RecordedEvent): Told | undefined {
+  #toOutgoingEvent(event: RecordedEvent): OutgoingEvent | undefined {
     switch (event.type) {
       case 'failing': {
         const { run, count } = event
@@ -254,13 +266,13 @@ export class EventPublisher {
 
   // --- batches
 
-  #textOf(event: Told): string {
+  #serialize(event: OutgoingEvent): string {
     return JSON.stringify({ ...event, at: event.at ?? this.#parts.clock.now() })
   }
 
   #add(batch: Batch, text: string): void {
     if (!hasRoom(batch)) return this.#drop(batch)
-    this.#opened(batch)
+    this.#markPending(batch)
     batch.next++
     batch.texts.push(text)
     batch.bytes += Buffer.byteLength(text)
@@ -268,23 +280,23 @@ export class EventPublisher {
 
   /** Skips a sequence number, so that subscribers see the gap in the next batch. */
   #drop(batch: Batch): void {
-    this.#opened(batch)
+    this.#markPending(batch)
     batch.next++
   }
 
-  #opened(batch: Batch): void {
-    if (this.#open.has(batch)) return
-    this.#open.add(batch)
+  #markPending(batch: Batch): void {
+    if (this.#pendingBatches.has(batch)) return
+    this.#pendingBatches.add(batch)
     this.#parts.requestTurnEnd()
   }
 
   /** Sends or schedules the pending batches. Call this at the end of a turn. */
   flush(): void {
-    if (this.#open.size === 0) return
+    if (this.#pendingBatches.size === 0) return
     const { clock } = this.#parts
     const now = clock.monotonic()
-    for (const batch of this.#open) {
-      const leftMs = batch.sentAt + BATCH_MS - now
+    for (const batch of this.#pendingBatches) {
+      const leftMs = batch.sentAt + BATCH_INTERVAL_MS - now
       if (leftMs <= 0) this.#send(batch, now)
       else
         batch.timer ??= clock.setTimer(leftMs, () => {
@@ -296,9 +308,9 @@ export class EventPublisher {
 
   #send(batch: Batch, now: number): void {
     const { topic, first, next, texts } = batch
-    this.#open.delete(batch)
+    this.#pendingBatches.delete(batch)
     const { clock, self, send } = this.#parts
-    send(topic, batchText({ ...self(), topic, at: clock.now(), first }, texts))
+    send(topic, serializeBatch({ ...self(), topic, at: clock.now(), first }, texts))
     batch.sentAt = now
     batch.first = first + texts.length
     batch.texts.length = 0
@@ -306,7 +318,7 @@ export class EventPublisher {
     if (batch.first === next) return
     // Events were dropped. Send another batch, even an empty one, because its first number reveals the gap.
     batch.first = next
-    this.#opened(batch)
+    this.#markPending(batch)
   }
 
   stop(): void {
@@ -327,17 +339,17 @@ function tagsOf({ definition }: TaskRecord): { tags?: readonly string[] } {
   return tags.length === 0 ? {} : { tags }
 }
 
-type AboutRun = Pick<
+type RunEventFields = Pick<
   Extract<MeshEvent, { type: 'start' }>,
   'task' | 'run' | 'name' | 'tags' | 'scheduledAt' | 'attempt'
 >
 
-function runOf(record: TaskRecord, { instant, attempt }: Run): AboutRun {
+function runOf(record: TaskRecord, { instant, attempt }: Run): RunEventFields {
   const run = runIdOf(record.id, record.life, record.firstLife, instant)
   return { ...taskOf(record), run, scheduledAt: instant, attempt }
 }
 
-function finite(instant: number): number | null {
+function finiteOrNull(instant: number): number | null {
   return Number.isFinite(instant) ? instant : null
 }
 
@@ -351,9 +363,11 @@ function errorOf({ state, body }: Run): { error?: EventError } {
 function shortError(error: RunView['error']): { error?: EventError } {
   if (error === undefined) return {}
   const { name, message, code } = error
-  return { error: { name: short(name), message: short(message), ...(code === undefined ? {} : { code }) } }
+  return {
+    error: { name: truncate(name), message: truncate(message), ...(code === undefined ? {} : { code }) },
+  }
 }
 
-function short(text: string): string {
-  return text.length <= TEXT_MAX ? text : `${text.slice(0, TEXT_MAX - 1)}…`
+function truncate(text: string): string {
+  return text.length <= ERROR_CHARS_MAX ? text : `${text.slice(0, ERROR_CHARS_MAX - 1)}…`
 }

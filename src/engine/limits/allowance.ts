@@ -10,26 +10,26 @@
  */
 
 import type { Bound, Rate } from '../../model/task/limits.ts'
-import type { LimitKey, PermitAsk, PermitGrant } from '../../model/wire/limits.ts'
+import type { LimitKey, PermitGrant, QuotaRequest } from '../../model/wire/limits.ts'
 import { LEASE_MS } from './permit-keeper.ts'
 import { RateWindow } from './rate-window.ts'
 
 /** How long an idle permit is kept for the next run. A longer time saves messages when runs arrive one by one. */
-const KEEP_MS = 500
+const PERMIT_IDLE_MS = 500
 /** A granted start is returned if it is not used within this time. */
-const START_MS = 100
+const START_EXPIRY_MS = 100
 /**
  * The maximum number of permits or starts in one request. A higher value saves messages, but shares the limit less
  * evenly.
  */
-const ASKED_MAX = 64
+const REQUESTED_MAX = 64
 /** If the rate's period is shorter than this, each start is reported immediately. */
-const SHORT_MS = 1000
+const SHORT_PERIOD_MS = 1000
 /** An unsatisfied request is repeated after this time. */
-const AGAIN_MS = 5000
+const REQUEST_RETRY_MS = 5000
 
 /** What blocks a run: `permit` is the concurrency limit, and `start` is the rate limit. */
-export type Lack = 'permit' | 'start'
+export type Shortage = 'permit' | 'start'
 
 export class Allowance {
   readonly key: LimitKey
@@ -37,15 +37,15 @@ export class Allowance {
   /** The most recent rate. Starts keep counting while no worker declares a rate, for example during a restart. */
   #rate: Rate | undefined
   /** The node that received the last request. Undefined before the first request and after a lost connection. */
-  keeper: string | undefined
+  coordinator: string | undefined
   /** The number of permits held by all nodes, according to the latest grant. */
   taken = 0
   /** The reason why nothing is being granted, if there is one. */
   why: string | undefined
   /** The kind of limit that queued runs are waiting for, if any. */
-  lacking: Lack | undefined
+  blockedOn: Shortage | undefined
   /** True if a report must be sent to the coordinator. */
-  isDue = false
+  needsReport = false
   #used = 0
   #quota = 0
   #leaseUntil = Number.NEGATIVE_INFINITY
@@ -53,24 +53,24 @@ export class Allowance {
   #starts = 0
   #startsUntil = 0
   /** The number of dispatched runs whose handlers have not started. */
-  #handedOut = 0
-  #back = 0
-  #wants = 0
+  #dispatched = 0
+  #returnedStarts = 0
+  #permitsWanted = 0
   #startsWanted = 0
-  #seen = 0
-  #askedAt = Number.NEGATIVE_INFINITY
+  #lastGrantNumber = 0
+  #requestedAt = Number.NEGATIVE_INFINITY
   /** This node's starts within the last period, for reporting to a new coordinator. */
   readonly #recent = new RateWindow()
   /** The starts that have not been reported to the coordinator. */
-  #unsaid: Array<[at: number, count: number]> = []
-  readonly #life: number
+  #unreportedStarts: Array<[at: number, count: number]> = []
+  readonly #incarnation: number
 
   /** `incarnation` distinguishes this process from the node's earlier processes. */
-  constructor(key: LimitKey, bound: Bound, life: number) {
+  constructor(key: LimitKey, bound: Bound, incarnation: number) {
     this.key = key
     this.#bound = bound
     this.#rate = bound.rate
-    this.#life = life
+    this.#incarnation = incarnation
   }
 
   get bound(): Bound {
@@ -81,31 +81,31 @@ export class Allowance {
     this.#bound = bound
     this.#rate = bound.rate ?? this.#rate
     if (bound.rate === undefined) this.#startsWanted = 0
-    if (bound.concurrency === undefined) this.#wants = 0
+    if (bound.concurrency === undefined) this.#permitsWanted = 0
   }
 
   get used(): number {
     return this.#used
   }
 
-  lacks(lack: Lack, now: number): boolean {
-    if (lack === 'permit')
+  lacks(shortage: Shortage, now: number): boolean {
+    if (shortage === 'permit')
       return this.bound.concurrency !== undefined && (this.#used >= this.#quota || now >= this.#leaseUntil)
     return this.bound.rate !== undefined && (this.#starts <= 0 || now >= this.#startsUntil)
   }
 
   /** Records that `count` runs are waiting for a permit or a start. */
-  want(lack: Lack, count: number): void {
-    this.lacking = lack
-    const wanted = Math.min(count, ASKED_MAX)
-    if (lack === 'permit') {
-      if (this.#wants >= wanted) return
-      this.#wants = wanted
+  want(shortage: Shortage, count: number): void {
+    this.blockedOn = shortage
+    const wanted = Math.min(count, REQUESTED_MAX)
+    if (shortage === 'permit') {
+      if (this.#permitsWanted >= wanted) return
+      this.#permitsWanted = wanted
     } else {
       if (this.#startsWanted >= wanted) return
       this.#startsWanted = wanted
     }
-    this.isDue = true
+    this.needsReport = true
   }
 
   /** Takes a permit for a dispatched run. If this returns true, the caller must later call `begin` or `returnStart`. */
@@ -114,7 +114,7 @@ export class Allowance {
     this.#usedAt = now
     if (this.bound.rate === undefined) return false
     this.#starts--
-    this.#handedOut++
+    this.#dispatched++
     return true
   }
 
@@ -122,53 +122,53 @@ export class Allowance {
   takeRunning(now: number): void {
     this.#used++
     this.#usedAt = now
-    this.isDue = true
+    this.needsReport = true
   }
 
   /** Counts a handler's start towards the rate. */
   begin(now: number): void {
     const rate = this.#rate
-    this.#handedOut--
+    this.#dispatched--
     if (rate === undefined) return
     this.#recent.add(now, 1, rate)
-    const last = this.#unsaid.at(-1)
+    const last = this.#unreportedStarts.at(-1)
     if (last?.[0] === now) last[1]++
-    else this.#unsaid.push([now, 1])
+    else this.#unreportedStarts.push([now, 1])
     // With a longer period, the next heartbeat reports the start before it expires.
-    if (rate.periodMs < SHORT_MS) this.isDue = true
+    if (rate.periodMs < SHORT_PERIOD_MS) this.needsReport = true
   }
 
   /** Makes a start available again, because its handler was never called. */
-  giveBack(now: number): void {
-    this.#handedOut--
+  returnStart(now: number): void {
+    this.#dispatched--
     this.#starts = Math.max(0, this.#starts) + 1
-    this.#startsUntil = Math.max(this.#startsUntil, now + START_MS)
+    this.#startsUntil = Math.max(this.#startsUntil, now + START_EXPIRY_MS)
   }
 
   /** Releases the permit of a run that has ended. */
-  give(now: number): void {
+  release(now: number): void {
     this.#used--
     this.#usedAt = now
     // The permit exceeded the quota, so the coordinator is waiting for its release.
-    if (this.#used >= this.#quota) this.isDue = true
+    if (this.#used >= this.#quota) this.needsReport = true
   }
 
   /** Applies a grant from the coordinator. */
-  granted(grant: PermitGrant, now: number): void {
+  applyGrant(grant: PermitGrant, now: number): void {
     const { n, quota, starts, at, taken, why } = grant
     const more = quota - this.#quota
     if (more > 0) this.#usedAt = now
-    if (more > 0) this.#wants = Math.max(0, this.#wants - more)
-    this.#seen = n
+    if (more > 0) this.#permitsWanted = Math.max(0, this.#permitsWanted - more)
+    this.#lastGrantNumber = n
     this.#quota = quota
     // Confirm a reduced or unneeded quota, because the coordinator frees permits only after a report.
-    if (more < 0 || quota > this.#held) this.isDue = true
+    if (more < 0 || quota > this.#held) this.needsReport = true
     this.#leaseUntil = Math.max(this.#leaseUntil, at + LEASE_MS)
     this.taken = taken
     this.why = why
     if (starts === 0) return
     this.#starts = Math.max(0, this.#starts) + starts
-    this.#startsUntil = now + START_MS
+    this.#startsUntil = now + START_EXPIRY_MS
     this.#startsWanted = Math.max(0, this.#startsWanted - starts)
   }
 
@@ -176,70 +176,71 @@ export class Allowance {
    * Returns idle permits and expired starts. The result is `over` if the allowance can be deleted, and `quiet` if it
    * only remembers recent starts.
    */
-  look(now: number): 'busy' | 'quiet' | 'over' {
-    if (this.#quota > this.#used && this.lacking === undefined && now >= this.#usedAt + KEEP_MS) {
+  tick(now: number): 'busy' | 'quiet' | 'over' {
+    if (this.#quota > this.#used && this.blockedOn === undefined && now >= this.#usedAt + PERMIT_IDLE_MS) {
       this.#quota = this.#used
-      this.isDue = true
+      this.needsReport = true
     }
     if (this.#starts > 0 && now >= this.#startsUntil) {
-      this.#back += this.#starts
+      this.#returnedStarts += this.#starts
       this.#starts = 0
-      this.isDue = true
+      this.needsReport = true
     }
-    if (this.#unsaid.length > 0) this.isDue = true
+    if (this.#unreportedStarts.length > 0) this.needsReport = true
     const held = this.#held
-    const isWaiting = this.lacking !== undefined || this.#wants + this.#startsWanted > 0
+    const isWaiting = this.blockedOn !== undefined || this.#permitsWanted + this.#startsWanted > 0
     if (
-      held + this.#handedOut > 0 ||
-      (isWaiting && (this.why !== undefined || now >= this.#askedAt + AGAIN_MS))
+      held + this.#dispatched > 0 ||
+      (isWaiting && (this.why !== undefined || now >= this.#requestedAt + REQUEST_RETRY_MS))
     )
-      this.isDue = true
-    if (held + this.#used > 0 || isWaiting || this.isDue || this.lacking !== undefined) return 'busy'
+      this.needsReport = true
+    if (held + this.#used > 0 || isWaiting || this.needsReport || this.blockedOn !== undefined) return 'busy'
     const rate = this.#rate
     return rate !== undefined && this.#recent.count(now, rate) > 0 ? 'quiet' : 'over'
   }
 
   /** Builds the next request. A new coordinator also receives all recent starts. */
-  ask(keeper: string, now: number): PermitAsk {
+  nextRequest(coordinator: string, now: number): QuotaRequest {
     // After the lease expires, the unused permits may have been granted to other nodes.
     if (now >= this.#leaseUntil) this.#quota = Math.min(this.#quota, this.#used)
     // Request again if runs are still blocked. An earlier grant may have expired before it was used.
-    if (this.lacking === 'permit' && this.#quota <= this.#used) this.#wants = Math.max(1, this.#wants)
-    if (this.lacking === 'start' && this.#starts <= 0) this.#startsWanted = Math.max(1, this.#startsWanted)
-    const isNew = this.keeper !== keeper
-    this.keeper = keeper
-    if (isNew) this.#seen = 0
+    if (this.blockedOn === 'permit' && this.#quota <= this.#used)
+      this.#permitsWanted = Math.max(1, this.#permitsWanted)
+    if (this.blockedOn === 'start' && this.#starts <= 0) this.#startsWanted = Math.max(1, this.#startsWanted)
+    const isNew = this.coordinator !== coordinator
+    this.coordinator = coordinator
+    if (isNew) this.#lastGrantNumber = 0
     const rate = this.#rate
     const recent =
       isNew && rate !== undefined && this.#recent.count(now, rate) > 0 ? this.#recent.ages(now) : undefined
-    const begun = isNew ? [] : this.#unsaid.map(([at, count]) => [now - at, count] as const)
-    this.#unsaid = []
-    const ask: PermitAsk = {
+    const begun = isNew ? [] : this.#unreportedStarts.map(([at, count]) => [now - at, count] as const)
+    this.#unreportedStarts = []
+    const nextRequest: QuotaRequest = {
       ...this.key,
       bound: this.bound,
       held: this.#held,
-      wants: this.#wants,
+      wants: this.#permitsWanted,
       starts: this.#startsWanted,
       // Starts granted by a previous coordinator are not returned to the new one.
-      back: isNew ? 0 : this.#back,
+      back: isNew ? 0 : this.#returnedStarts,
       ...(rate === undefined
         ? {}
-        : { pending: Math.max(0, this.#starts) + this.#handedOut, life: this.#life }),
+        : { pending: Math.max(0, this.#starts) + this.#dispatched, life: this.#incarnation }),
       ...(begun.length === 0 ? {} : { begun }),
-      seen: this.#seen,
+      seen: this.#lastGrantNumber,
       at: now,
       ...(recent === undefined ? {} : { recent }),
     }
-    this.#back = 0
-    this.#askedAt = now
-    this.isDue = false
-    return ask
+    this.#returnedStarts = 0
+    this.#requestedAt = now
+    this.needsReport = false
+    return nextRequest
   }
 
   /** Called when the connection to the coordinator is lost. The next request carries the full state. */
-  forgetKeeper(): void {
-    this.keeper = undefined
-    this.isDue = true
+  resetCoordinator(): void {
+    this.coordinator = undefined
+    this.needsReport = true
   }
 
   get #held(): number {

@@ -6,7 +6,7 @@
  */
 
 import type { RivalClaim } from '../../model/wire/limits.ts'
-import { ANSWERED_MS, LEASE_MS } from './permit-keeper.ts'
+import { LEASE_MS, MAJORITY_WINDOW_MS } from './permit-keeper.ts'
 
 export class CoordinatorClaims {
   /** The monotonic time of the latest claim, by range and then by node. */
@@ -19,7 +19,7 @@ export class CoordinatorClaims {
       const claims = this.#claimedAt.get(range) ?? new Map<string, number>()
       this.#claimedAt.set(range, claims.set(claimant, now))
       for (const [node, at] of claims) {
-        if (now - at >= ANSWERED_MS + LEASE_MS) claims.delete(node)
+        if (now - at >= MAJORITY_WINDOW_MS + LEASE_MS) claims.delete(node)
         else if (node !== claimant) rivals.push([range, now - at])
       }
     }

@@ -12,17 +12,17 @@ import { type Bound, type HandlerLimit, rateText } from '../../model/task/limits
 import type { LimitView } from '../../model/task/views.ts'
 import type {
   LimitKey,
-  PermitAsk,
   PermitGrant,
   PermitsRequest,
   PermitsResponse,
+  QuotaRequest,
   RivalClaim,
-  StartsCopy,
+  SharedStarts,
 } from '../../model/wire/limits.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
-import { Allowance, type Lack } from './allowance.ts'
+import { Allowance, type Shortage } from './allowance.ts'
 import { CoordinatorClaims } from './coordinator-claims.ts'
-import { ANSWERED_MS, keyText, PermitKeeper } from './permit-keeper.ts'
+import { keyText, MAJORITY_WINDOW_MS, PermitCoordinator } from './permit-keeper.ts'
 
 /** The view of the mesh that limits need. */
 export interface LimitsMesh {
@@ -43,7 +43,7 @@ export interface LimitsMesh {
    */
   readonly reunitedAt: number
   /** Sends a request to a node. `done` is called once, with undefined if the request failed. */
-  say(node: string, request: PermitsRequest, done: (response: PermitsResponse | undefined) => void): void
+  send(node: string, request: PermitsRequest, done: (response: PermitsResponse | undefined) => void): void
 }
 
 interface LimitsParts {
@@ -64,7 +64,7 @@ export type Admission = 'yes' | 'all' | 'tenant'
 export class Permit {
   readonly #allowances: readonly Allowance[]
   /** The rate-limited allowances that are waiting to learn whether the handler starts. */
-  #rated: readonly Allowance[]
+  #awaitingStart: readonly Allowance[]
   readonly #now: () => number
   readonly #changed: (allowance: Allowance) => void
 
@@ -77,107 +77,107 @@ export class Permit {
   ) {
     this.#allowances = allowances
     if (isRunning) for (const allowance of allowances) allowance.takeRunning(now())
-    this.#rated = isRunning ? [] : allowances.filter(allowance => allowance.take(now()))
+    this.#awaitingStart = isRunning ? [] : allowances.filter(allowance => allowance.take(now()))
     this.#now = now
     this.#changed = changed
   }
 
   /** True if `begin` must be called when the handler starts. */
   get awaitsStart(): boolean {
-    return this.#rated.length > 0
+    return this.#awaitingStart.length > 0
   }
 
   /** Counts the handler's start towards the rate limits. */
   begin(): void {
-    const rated = this.#rated
-    this.#rated = []
+    const rated = this.#awaitingStart
+    this.#awaitingStart = []
     for (const allowance of rated) {
       allowance.begin(this.#now())
-      if (allowance.isDue) this.#changed(allowance)
+      if (allowance.needsReport) this.#changed(allowance)
     }
   }
 
   /** Releases the permit. Pass `hasBegun: false` only if the handler certainly never started. */
-  give(hasBegun = true): void {
+  release(hasBegun = true): void {
     if (hasBegun) this.begin()
-    else for (const allowance of this.#rated) allowance.giveBack(this.#now())
-    this.#rated = []
+    else for (const allowance of this.#awaitingStart) allowance.returnStart(this.#now())
+    this.#awaitingStart = []
     for (const allowance of this.#allowances) {
-      allowance.give(this.#now())
+      allowance.release(this.#now())
       this.#changed(allowance)
     }
   }
 }
 
-const ALONE = ''
-const LACKS: readonly Lack[] = ['permit', 'start']
+const STANDALONE_NODE = ''
+const SHORTAGES: readonly Shortage[] = ['permit', 'start']
 /** The interval for renewing leases and releasing unused permits. It must be well below the lease duration. */
-const LOOK_MS = 300
+const HEARTBEAT_INTERVAL_MS = 300
 /** The maintenance interval while no permits are held or requested. */
-const QUIET_MS = 10_000
+const IDLE_INTERVAL_MS = 10_000
 
 export class Limits {
   readonly #parts: LimitsParts
-  readonly #life: number
-  readonly #stated = new Map<string, HandlerLimit>()
+  readonly #incarnation: number
+  readonly #declaredLimits = new Map<string, HandlerLimit>()
   readonly #allowances = new Map<string, Allowance>()
-  readonly #due = new Set<Allowance>()
-  readonly #keeper: PermitKeeper
+  readonly #toReport = new Set<Allowance>()
+  readonly #coordinator: PermitCoordinator
   readonly #claims = new CoordinatorClaims()
   /** For each node, when the latest claim that it responded to was sent, in monotonic ms. */
-  readonly #answeredAt = new Map<string, number>()
+  readonly #claimConfirmedAt = new Map<string, number>()
   /** When this node became the owner of each range. */
   readonly #ownedSince = new Map<number, number>()
   /** The last known start ID of each node, for detecting restarts. */
-  readonly #starts = new Map<string, string>()
+  readonly #startIds = new Map<string, string>()
   /** The incarnation in each node's latest message. */
-  readonly #lives = new Map<string, number>()
+  readonly #incarnations = new Map<string, number>()
   /** New processes that have not yet been sent the recent starts. */
   readonly #newcomers = new Set<string>()
   #admitted: Allowance[] = []
-  #saidAt = Number.NEGATIVE_INFINITY
+  #heartbeatSentAt = Number.NEGATIVE_INFINITY
   #timer: Timer | undefined
   #timerAt = Number.POSITIVE_INFINITY
-  #lookAt = Number.POSITIVE_INFINITY
+  #nextMaintenanceAt = Number.POSITIVE_INFINITY
   #skippedMs = 0
   #isStopped = false
 
   constructor(parts: LimitsParts) {
     this.#parts = parts
-    this.#life = this.#now
-    this.#keeper = new PermitKeeper({
+    this.#incarnation = this.#now
+    this.#coordinator = new PermitCoordinator({
       now: () => this.#now,
-      isAlone: () => (parts.mesh()?.nodes().length ?? 1) < 2,
+      isOnlyNode: () => (parts.mesh()?.nodes().length ?? 1) < 2,
       ownedSince: key => this.#ownedSinceOf(key),
-      refusal: () => this.#refusal(),
+      noMajorityReason: () => this.#noMajorityReason(),
       isUncounted: handler => parts.isUncounted?.(handler) === true,
       isLive: node =>
         parts
           .mesh()
           ?.nodes()
-          .some(each => each.node === node && each.isLive) ?? node === ALONE,
+          .some(each => each.node === node && each.isLive) ?? node === STANDALONE_NODE,
     })
   }
 
   // --- for the dispatcher
 
   /** Sets the strictest limit that any live worker declares for the handler, or clears it. */
-  state(handler: string, limit: HandlerLimit | undefined): void {
-    const before = this.#stated.get(handler)
+  setLimit(handler: string, limit: HandlerLimit | undefined): void {
+    const before = this.#declaredLimits.get(handler)
     if (before === limit || JSON.stringify(before) === JSON.stringify(limit)) return
-    if (limit === undefined) this.#stated.delete(handler)
-    else this.#stated.set(handler, limit)
+    if (limit === undefined) this.#declaredLimits.delete(handler)
+    else this.#declaredLimits.set(handler, limit)
     for (const allowance of this.#allowances.values()) {
       const { key } = allowance
       if (key.handler !== handler) continue
       allowance.bound = (key.tenant === undefined ? limit?.all : limit?.tenant) ?? {}
-      allowance.isDue = true
-      this.#look(allowance)
+      allowance.needsReport = true
+      this.#onAllowanceChanged(allowance)
     }
   }
 
   has(handler: string): boolean {
-    return this.#stated.size > 0 && this.#stated.has(handler)
+    return this.#declaredLimits.size > 0 && this.#declaredLimits.has(handler)
   }
 
   /**
@@ -185,16 +185,16 @@ export class Limits {
    * and dispatch the run.
    */
   admit(handler: string, tenant: string, waiting: number): Admission {
-    const limit = this.#stated.get(handler)
+    const limit = this.#declaredLimits.get(handler)
     if (limit === undefined) return 'yes'
     const now = this.#now
     const allowances = this.#allowancesOf(handler, tenant, limit)
-    for (const lack of LACKS)
+    for (const shortage of SHORTAGES)
       for (const allowance of allowances) {
-        if (!allowance.lacks(lack, now)) continue
-        allowance.want(lack, waiting)
-        if (allowance.isDue) this.#due.add(allowance)
-        this.#setLook(now + LOOK_MS)
+        if (!allowance.lacks(shortage, now)) continue
+        allowance.want(shortage, waiting)
+        if (allowance.needsReport) this.#toReport.add(allowance)
+        this.#scheduleMaintenance(now + HEARTBEAT_INTERVAL_MS)
         return allowance.key.tenant === undefined ? 'all' : 'tenant'
       }
     this.#admitted = allowances
@@ -211,15 +211,15 @@ export class Limits {
 
   /** Returns a permit for an attempt that is already running, even if that exceeds the limit. */
   takeRunning(handler: string, tenant: string): Permit {
-    const limit = this.#stated.get(handler) ?? {}
+    const limit = this.#declaredLimits.get(handler) ?? {}
     const allowances = this.#allowancesOf(handler, tenant, limit)
     // Report to the coordinator now, because nothing else may trigger a report.
-    for (const allowance of allowances) this.#due.add(allowance)
-    this.#setLook(this.#now + LOOK_MS)
+    for (const allowance of allowances) this.#toReport.add(allowance)
+    this.#scheduleMaintenance(this.#now + HEARTBEAT_INTERVAL_MS)
     return new Permit(
       allowances,
       () => this.#now,
-      allowance => this.#look(allowance),
+      allowance => this.#onAllowanceChanged(allowance),
       true,
     )
   }
@@ -229,7 +229,7 @@ export class Limits {
     return new Permit(
       this.#admitted,
       () => this.#now,
-      allowance => this.#look(allowance),
+      allowance => this.#onAllowanceChanged(allowance),
     )
   }
 
@@ -237,17 +237,17 @@ export class Limits {
    * Returns a QUEUE_FULL error if the `waiting` limit rejects another immediately due task. `waitingOf` counts the
    * queued runs.
    */
-  refusalOf(
+  rejectionOf(
     handler: string,
     tenant: string | undefined,
     waitingOf: (handler: string, tenant?: string) => number,
   ): CarillonError | undefined {
     if (!this.has(handler)) return undefined
-    const { all, tenant: each } = this.#stated.get(handler) ?? {}
+    const { all, tenant: each } = this.#declaredLimits.get(handler) ?? {}
     if (all?.waiting !== undefined && waitingOf(handler) >= all.waiting)
-      return queueFull(`${all.waiting} runs of handler "${handler}" are waiting`)
+      return queueFullError(`${all.waiting} runs of handler "${handler}" are waiting`)
     if (each?.waiting !== undefined && waitingOf(handler, tenant ?? '') >= each.waiting)
-      return queueFull(
+      return queueFullError(
         `${each.waiting} runs of handler "${handler}" are waiting for tenant "${tenant ?? ''}"`,
       )
     return undefined
@@ -265,54 +265,58 @@ export class Limits {
   /** Sends the pending requests, grants and heartbeats. Call this at the end of a turn. */
   flush(): void {
     if (this.#isStopped) return
-    if (this.#allowances.size === 0 && this.#keeper.isIdle && this.#newcomers.size === 0) return
+    if (this.#allowances.size === 0 && this.#coordinator.isIdle && this.#newcomers.size === 0) return
     const now = this.#now
-    if (now >= this.#lookAt) this.#lookAtAll(now)
-    const messages = new Messages(this.#self, this.#life)
-    for (const node of this.#newcomers) messages.to(node).copies = this.#keeper.allCopies()
+    if (now >= this.#nextMaintenanceAt) this.#runMaintenance(now)
+    const messages = new Messages(this.#self, this.#incarnation)
+    for (const node of this.#newcomers) messages.to(node).copies = this.#coordinator.allCopies()
     this.#newcomers.clear()
-    for (const allowance of this.#due) {
-      const keeper = this.#keeperOf(allowance.key)
-      if (keeper === undefined) {
+    for (const allowance of this.#toReport) {
+      const coordinator = this.#coordinatorOf(allowance.key)
+      if (coordinator === undefined) {
         allowance.why = 'no node is currently available to enforce the limit'
         continue
       }
-      const ask = allowance.ask(keeper, now)
-      if (keeper === this.#self) this.#keeper.hear(keeper, ask)
-      else messages.ask(keeper, ask)
+      const ask = allowance.nextRequest(coordinator, now)
+      if (coordinator === this.#self) this.#coordinator.receiveRequest(coordinator, ask)
+      else messages.ask(coordinator, ask)
     }
-    this.#due.clear()
-    for (const { node, grant } of this.#keeper.flush())
-      if (node === this.#self) this.#granted(node, grant)
+    this.#toReport.clear()
+    for (const { node, grant } of this.#coordinator.flush())
+      if (node === this.#self) this.#onGrant(node, grant)
       else messages.grant(node, grant)
-    const hasNews = this.#keeper.hasNews && this.#others.length > 0
-    if ((this.#keeper.isActive || hasNews) && now >= this.#saidAt + LOOK_MS) {
+    const hasUnsharedStarts = this.#coordinator.hasUnsharedStarts && this.#livePeers.length > 0
+    if (
+      (this.#coordinator.isActive || hasUnsharedStarts) &&
+      now >= this.#heartbeatSentAt + HEARTBEAT_INTERVAL_MS
+    ) {
       // Send a heartbeat to all nodes, because granting requires recent responses from a majority.
-      this.#saidAt = now
-      const copies = hasNews ? this.#keeper.takeCopies() : []
-      for (const { node } of this.#others) {
+      this.#heartbeatSentAt = now
+      const copies = hasUnsharedStarts ? this.#coordinator.takeCopies() : []
+      for (const { node } of this.#livePeers) {
         const message = messages.to(node)
         if (copies.length > 0) message.copies = [...(message.copies ?? []), ...copies]
       }
       messages.keeps = [...this.#ownedSince.keys()]
       this.#pauseFor(this.#claims.record(this.#self, messages.keeps, now))
     }
-    for (const request of messages.all) this.#say(request.node, request.message)
-    if (this.#due.size > 0) this.#parts.requestTurnEnd()
-    if (this.#keeper.isActive || hasNews) this.#setLook(now + LOOK_MS)
+    for (const request of messages.all) this.#send(request.node, request.message)
+    if (this.#toReport.size > 0) this.#parts.requestTurnEnd()
+    if (this.#coordinator.isActive || hasUnsharedStarts)
+      this.#scheduleMaintenance(now + HEARTBEAT_INTERVAL_MS)
     this.#setTimer()
   }
 
   /** Handles a `permits` message from another node. */
-  hear({ from, asks, grants, keeps = [], copies = [], life }: PermitsRequest): PermitsResponse {
-    if (copies.length > 0) this.#keeper.learn(copies)
-    if (life !== undefined && this.#lives.get(from) !== life) {
-      this.#lives.set(from, life)
-      if (this.#keeper.allCopies().length > 0) this.#newcomers.add(from)
+  receive({ from, asks, grants, keeps = [], copies = [], life }: PermitsRequest): PermitsResponse {
+    if (copies.length > 0) this.#coordinator.mergeStarts(copies)
+    if (life !== undefined && this.#incarnations.get(from) !== life) {
+      this.#incarnations.set(from, life)
+      if (this.#coordinator.allCopies().length > 0) this.#newcomers.add(from)
     }
     this.#pauseFor(keeps.map(range => [range, 0]))
-    for (const ask of asks) this.#keeper.hear(from, ask)
-    for (const grant of grants) this.#granted(from, grant)
+    for (const ask of asks) this.#coordinator.receiveRequest(from, ask)
+    for (const grant of grants) this.#onGrant(from, grant)
     this.#parts.requestTurnEnd()
     const rivals = this.#claims.record(from, keeps, this.#now)
     return rivals.length === 0 ? {} : { rivals }
@@ -324,11 +328,11 @@ export class Limits {
     for (const range of acquired) this.#ownedSince.set(range, now)
     const { rangeOf } = this.#parts.mesh() ?? {}
     const moved = new Set([...released, ...acquired])
-    if (rangeOf !== undefined && !this.#keeper.isIdle)
-      this.#keeper.drop(key => moved.has(rangeOf(keyText(key))))
+    if (rangeOf !== undefined && !this.#coordinator.isIdle)
+      this.#coordinator.drop(key => moved.has(rangeOf(keyText(key))))
     if (this.#allowances.size === 0) return
     for (const allowance of this.#allowances.values())
-      if (this.#keeperOf(allowance.key) !== allowance.keeper) this.#due.add(allowance)
+      if (this.#coordinatorOf(allowance.key) !== allowance.coordinator) this.#toReport.add(allowance)
   }
 
   stop(): void {
@@ -339,20 +343,23 @@ export class Limits {
   /** The time in ms until blocked runs might be able to start, or Infinity if no run is blocked. */
   get waitMs(): number {
     let isWaiting = false
-    for (const { lacking } of this.#allowances.values()) if (lacking !== undefined) isWaiting = true
-    return isWaiting ? Math.min(this.#lookAt, this.#keeper.nextAt) - this.#now : Number.POSITIVE_INFINITY
+    for (const { blockedOn: lacking } of this.#allowances.values())
+      if (lacking !== undefined) isWaiting = true
+    return isWaiting
+      ? Math.min(this.#nextMaintenanceAt, this.#coordinator.nextAt) - this.#now
+      : Number.POSITIVE_INFINITY
   }
 
   /** Returns a human-readable reason why a limit blocks the handler or tenant, or undefined if none does. */
-  waitsFor(handler: string, tenant: string | undefined): string | undefined {
-    const limit = this.#stated.get(handler)
+  blockedReason(handler: string, tenant: string | undefined): string | undefined {
+    const limit = this.#declaredLimits.get(handler)
     if (limit === undefined) return undefined
     const keys: LimitKey[] = [{ handler, tenant: tenant ?? '' }, { handler }]
     const allowance = keys
       .map(key => this.#allowances.get(keyText(key)))
-      .find(each => each?.lacking !== undefined)
+      .find(each => each?.blockedOn !== undefined)
     if (allowance === undefined) return undefined
-    const { bound, key, lacking, taken, why } = allowance
+    const { bound, key, blockedOn: lacking, taken, why } = allowance
     const of = `handler "${handler}"${key.tenant ? ` for tenant "${key.tenant}"` : ''}`
     const because = why === undefined ? '' : ` (${why})`
     if (lacking === 'start' && bound.rate !== undefined)
@@ -364,14 +371,14 @@ export class Limits {
   /** Returns the active limits, sorted by handler. `waitingOf` counts the queued runs of a handler or tenant. */
   views(waitingOf: (handler: string, tenant?: string) => number): LimitView[] {
     const views: LimitView[] = []
-    for (const [name, { all, tenant }] of [...this.#stated].sort(([a], [b]) => (a < b ? -1 : 1))) {
+    for (const [name, { all, tenant }] of [...this.#declaredLimits].sort(([a], [b]) => (a < b ? -1 : 1))) {
       const own = [...this.#allowances.values()].filter(({ key }) => key.handler === name)
-      const view = (bound: Bound, isOfTenants: boolean): LimitView => {
-        const held = own.filter(({ key }) => (key.tenant !== undefined) === isOfTenants)
-        const waiting = held.filter(({ lacking }) => lacking !== undefined)
+      const view = (bound: Bound, isPerTenant: boolean): LimitView => {
+        const held = own.filter(({ key }) => (key.tenant !== undefined) === isPerTenant)
+        const waiting = held.filter(({ blockedOn: lacking }) => lacking !== undefined)
         return {
           name,
-          ...(isOfTenants ? { per: 'tenant' } : {}),
+          ...(isPerTenant ? { per: 'tenant' } : {}),
           ...viewOf(bound),
           running: held.reduce((sum, { used }) => sum + used, 0),
           waiting: waiting.reduce((sum, { key }) => sum + waitingOf(name, key.tenant), 0),
@@ -390,58 +397,60 @@ export class Limits {
   }
 
   get #self(): string {
-    return this.#parts.mesh()?.self ?? ALONE
+    return this.#parts.mesh()?.self ?? STANDALONE_NODE
   }
 
   #allowanceOf(key: LimitKey, bound: Bound): Allowance {
     const text = keyText(key)
     let allowance = this.#allowances.get(text)
     if (allowance === undefined) {
-      allowance = new Allowance(key, bound, this.#life)
+      allowance = new Allowance(key, bound, this.#incarnation)
       this.#allowances.set(text, allowance)
     } else if (allowance.bound !== bound) allowance.bound = bound
     return allowance
   }
 
-  #granted(node: string, grant: PermitGrant): void {
+  #onGrant(node: string, grant: PermitGrant): void {
     let allowance = this.#allowances.get(keyText(grant))
     if (allowance === undefined && grant.quota + grant.starts > 0) {
       // The grant crossed this node's release message, so the release must be sent again.
       const { handler, tenant } = grant
       allowance = this.#allowanceOf({ handler, ...(tenant === undefined ? {} : { tenant }) }, {})
-      allowance.keeper = node
-      allowance.isDue = true
+      allowance.coordinator = node
+      allowance.needsReport = true
     }
     // Ignore a grant from a former coordinator.
-    if (allowance?.keeper !== node) return
-    allowance.granted(grant, this.#now)
-    this.#look(allowance)
+    if (allowance?.coordinator !== node) return
+    allowance.applyGrant(grant, this.#now)
+    this.#onAllowanceChanged(allowance)
   }
 
   /** Wakes blocked runs and queues a report to the coordinator, as needed after an allowance has changed. */
-  #look(allowance: Allowance): void {
-    const { lacking, key } = allowance
-    if (allowance.isDue) this.#due.add(allowance)
+  #onAllowanceChanged(allowance: Allowance): void {
+    const { blockedOn: lacking, key } = allowance
+    if (allowance.needsReport) this.#toReport.add(allowance)
     if (lacking !== undefined && !allowance.lacks(lacking, this.#now)) {
-      allowance.lacking = undefined
+      allowance.blockedOn = undefined
       this.#parts.ready(key.handler, key.tenant)
     }
     this.#parts.requestTurnEnd()
   }
 
-  #lookAtAll(now: number): void {
-    this.#lookAtStarts()
+  #runMaintenance(now: number): void {
+    this.#detectRestarts()
     let isBusy = false
     for (const [text, allowance] of this.#allowances) {
-      const state = allowance.look(now)
-      if (state === 'over') this.#allowances.delete(text)
-      else if (state === 'busy') isBusy = true
-      if (allowance.isDue) this.#due.add(allowance)
+      const setLimit = allowance.tick(now)
+      if (setLimit === 'over') this.#allowances.delete(text)
+      else if (setLimit === 'busy') isBusy = true
+      if (allowance.needsReport) this.#toReport.add(allowance)
     }
-    this.#keeper.sweep()
-    const isLeft = this.#allowances.size > 0 || !this.#keeper.isIdle
-    const isActive = isBusy || this.#keeper.isActive
-    this.#lookAt = isLeft ? now + (isActive ? LOOK_MS : QUIET_MS) : Number.POSITIVE_INFINITY
+    this.#coordinator.sweep()
+    const isLeft = this.#allowances.size > 0 || !this.#coordinator.isIdle
+    const isActive = isBusy || this.#coordinator.isActive
+    this.#nextMaintenanceAt = isLeft
+      ? now + (isActive ? HEARTBEAT_INTERVAL_MS : IDLE_INTERVAL_MS)
+      : Number.POSITIVE_INFINITY
   }
 
   // --- the other nodes
@@ -454,14 +463,14 @@ export class Limits {
     }
   }
 
-  get #others(): Array<{ readonly node: string; readonly isLive: boolean }> {
+  get #livePeers(): Array<{ readonly node: string; readonly isLive: boolean }> {
     const { nodes, self } = { nodes: this.#parts.mesh()?.nodes() ?? [], self: this.#self }
     return nodes.filter(({ node, isLive }) => node !== self && isLive)
   }
 
-  #keeperOf(key: LimitKey): string | undefined {
+  #coordinatorOf(key: LimitKey): string | undefined {
     const mesh = this.#parts.mesh()
-    if (mesh === undefined) return ALONE
+    if (mesh === undefined) return STANDALONE_NODE
     return mesh.ownerOf(mesh.rangeOf(keyText(key)))
   }
 
@@ -473,14 +482,15 @@ export class Limits {
     return since === undefined ? undefined : Math.max(since, mesh.reunitedAt + this.#skippedMs)
   }
 
-  #refusal(): string | undefined {
+  #noMajorityReason(): string | undefined {
     const mesh = this.#parts.mesh()
     if (mesh === undefined) return undefined
-    const from = this.#now - ANSWERED_MS
+    const from = this.#now - MAJORITY_WINDOW_MS
     const nodes = mesh.nodes()
     const answering = nodes.filter(
       ({ node, isLive }) =>
-        node === mesh.self || (isLive && (this.#answeredAt.get(node) ?? Number.NEGATIVE_INFINITY) > from),
+        node === mesh.self ||
+        (isLive && (this.#claimConfirmedAt.get(node) ?? Number.NEGATIVE_INFINITY) > from),
     )
     if (2 * answering.length > nodes.length || nodes.length <= 2) return undefined
     // Of two equal halves, only the one with the smallest node id grants permits.
@@ -489,49 +499,49 @@ export class Limits {
     return `only ${answering.length} of ${nodes.length} nodes are reachable, and limits require a majority`
   }
 
-  #say(node: string, message: PermitsRequest): void {
+  #send(node: string, message: PermitsRequest): void {
     const at = this.#now
-    this.#parts.mesh()?.say(node, message, response => {
-      if (response === undefined) return this.#lost(node)
+    this.#parts.mesh()?.send(node, message, response => {
+      if (response === undefined) return this.#onConnectionLost(node)
       this.#pauseFor(response.rivals ?? [])
-      const hadRefusal = this.#refusal() !== undefined
+      const lackedMajority = this.#noMajorityReason() !== undefined
       // Only the response to a claim reveals a rival.
-      if (message.keeps !== undefined) this.#answeredAt.set(node, at)
-      if (hadRefusal && this.#refusal() === undefined) this.#keeper.lookAtAll()
+      if (message.keeps !== undefined) this.#claimConfirmedAt.set(node, at)
+      if (lackedMajority && this.#noMajorityReason() === undefined) this.#coordinator.markAllDirty()
       this.#parts.requestTurnEnd()
     })
   }
 
   /** Detects restarts from the start IDs. A node that restarts quickly may never appear unreachable. */
-  #lookAtStarts(): void {
+  #detectRestarts(): void {
     for (const { node, start } of this.#parts.mesh()?.nodes() ?? []) {
-      const before = this.#starts.get(node)
+      const before = this.#startIds.get(node)
       if (start === undefined || start === before) continue
-      this.#starts.set(node, start)
+      this.#startIds.set(node, start)
       if (before === undefined) continue
-      this.#lost(node)
-      this.#keeper.ended(node)
+      this.#onConnectionLost(node)
+      this.#coordinator.markRestarted(node)
     }
   }
 
   /** Makes the allowances resend their full state to this coordinator, because messages may have been lost. */
-  #lost(node: string): void {
+  #onConnectionLost(node: string): void {
     for (const allowance of this.#allowances.values()) {
-      if (allowance.keeper !== node) continue
-      allowance.forgetKeeper()
+      if (allowance.coordinator !== node) continue
+      allowance.resetCoordinator()
     }
-    this.#setLook(this.#now + LOOK_MS)
+    this.#scheduleMaintenance(this.#now + HEARTBEAT_INTERVAL_MS)
     this.#setTimer()
   }
 
   // --- timers
 
-  #setLook(at: number): void {
-    if (at < this.#lookAt) this.#lookAt = at
+  #scheduleMaintenance(at: number): void {
+    if (at < this.#nextMaintenanceAt) this.#nextMaintenanceAt = at
   }
 
   #setTimer(): void {
-    const at = Math.min(this.#lookAt, this.#keeper.nextAt)
+    const at = Math.min(this.#nextMaintenanceAt, this.#coordinator.nextAt)
     if (at === this.#timerAt || this.#isStopped) return
     this.#timer?.cancel()
     this.#timer = undefined
@@ -547,21 +557,21 @@ export class Limits {
 
 /** The requests and grants for one node in one turn. */
 interface Message {
-  readonly asks: PermitAsk[]
+  readonly asks: QuotaRequest[]
   readonly grants: PermitGrant[]
-  copies?: readonly StartsCopy[]
+  copies?: readonly SharedStarts[]
 }
 
 /** Collects a turn's outgoing messages by node. */
 class Messages {
   readonly #from: string
-  readonly #life: number
+  readonly #incarnation: number
   readonly #byNode = new Map<string, Message>()
   keeps: readonly number[] | undefined
 
   constructor(from: string, life: number) {
     this.#from = from
-    this.#life = life
+    this.#incarnation = life
   }
 
   to(node: string): Message {
@@ -573,7 +583,7 @@ class Messages {
     return message
   }
 
-  ask(node: string, ask: PermitAsk): void {
+  ask(node: string, ask: QuotaRequest): void {
     this.to(node).asks.push(ask)
   }
 
@@ -587,7 +597,7 @@ class Messages {
       message: {
         method: 'permits',
         from: this.#from,
-        life: this.#life,
+        life: this.#incarnation,
         ...message,
         ...(this.keeps === undefined ? {} : { keeps: this.keeps }),
       },
@@ -599,7 +609,7 @@ function needsPermits(bound: Bound | undefined): bound is Bound {
   return bound !== undefined && (bound.concurrency !== undefined || bound.rate !== undefined)
 }
 
-function queueFull(what: string): CarillonError {
+function queueFullError(what: string): CarillonError {
   return new CarillonError(
     'QUEUE_FULL',
     `The queue is full: ${what} on the node responsible for this task. Retry later, or raise the \`waiting\` limit.`,

@@ -15,22 +15,22 @@
  * nodes, and its successor continues from that copy.
  */
 
-import type { LimitKey, PermitAsk, StartsCopy } from '../../model/wire/limits.ts'
-import { PermitPool, type Told } from './permit-pool.ts'
+import type { LimitKey, QuotaRequest, SharedStarts } from '../../model/wire/limits.ts'
+import { type AddressedGrant, PermitPool } from './permit-pool.ts'
 
 /**
  * How long a node may use its permits without a response from the coordinator. A shorter lease needs more messages and
  * stalls slow nodes. A longer lease delays failover.
  */
 export const LEASE_MS = 2000
-export const ANSWERED_MS = 1000
+export const MAJORITY_WINDOW_MS = 1000
 
 /** The interval between sweeps for expired copies of starts. */
 const SWEEP_MS = 10_000
 /** The polling interval while a handler may have running attempts without permits. */
-const UNCOUNTED_MS = 100
+const UNCOUNTED_POLL_MS = 100
 
-interface KeeperParts {
+interface CoordinatorParts {
   readonly now: () => number
   /**
    * Returns since when this node has been the only owner of the limit's range (monotonic ms), or undefined if it is not
@@ -38,9 +38,9 @@ interface KeeperParts {
    */
   readonly ownedSince: (key: LimitKey) => number | undefined
   /** Whether this is the only node, so that no other node can hold permits. */
-  readonly isAlone: () => boolean
+  readonly isOnlyNode: () => boolean
   /** Returns an explanation if this node lacks a majority, and undefined otherwise. */
-  readonly refusal: () => string | undefined
+  readonly noMajorityReason: () => string | undefined
   readonly isLive: (node: string) => boolean
   readonly isUncounted: (handler: string) => boolean
 }
@@ -49,21 +49,21 @@ export function keyText({ handler, tenant }: LimitKey): string {
   return tenant === undefined ? handler : `${handler}/${tenant}`
 }
 
-export class PermitKeeper {
-  readonly #parts: KeeperParts
+export class PermitCoordinator {
+  readonly #parts: CoordinatorParts
   readonly #pools = new Map<string, PermitPool>()
   /** The pools that the next `flush` must rebalance. */
-  readonly #due = new Set<PermitPool>()
+  readonly #dirtyPools = new Set<PermitPool>()
   /** The recent starts that any coordinator has shared, by limit key. */
-  readonly #copies = new Map<string, { readonly copy: StartsCopy; readonly at: number }>()
+  readonly #copies = new Map<string, { readonly copy: SharedStarts; readonly at: number }>()
   #sweptAt = Number.NEGATIVE_INFINITY
   /** The pools with starts that have not been shared with the other nodes. */
-  readonly #news = new Set<PermitPool>()
-  #number = 0
+  readonly #poolsWithUnsharedStarts = new Set<PermitPool>()
+  #lastGrantNumber = 0
   /** The time of the next scheduled rebalance, in monotonic ms. */
   #nextAt = Number.POSITIVE_INFINITY
 
-  constructor(parts: KeeperParts) {
+  constructor(parts: CoordinatorParts) {
     this.#parts = parts
   }
 
@@ -78,51 +78,54 @@ export class PermitKeeper {
     return this.#nextAt
   }
 
-  hear(node: string, ask: PermitAsk): void {
-    const text = keyText(ask)
+  receiveRequest(node: string, request: QuotaRequest): void {
+    const text = keyText(request)
     let pool = this.#pools.get(text)
     if (pool === undefined) {
-      const { handler, tenant } = ask
-      pool = new PermitPool({ handler, ...(tenant === undefined ? {} : { tenant }) }, () => ++this.#number)
+      const { handler, tenant } = request
+      pool = new PermitPool(
+        { handler, ...(tenant === undefined ? {} : { tenant }) },
+        () => ++this.#lastGrantNumber,
+      )
       this.#pools.set(text, pool)
       const known = this.#copies.get(text)
       const now = this.#parts.now()
-      if (known !== undefined) pool.learn(agedCopy(known.copy, now - known.at), now)
+      if (known !== undefined) pool.mergeStarts(agedCopy(known.copy, now - known.at), now)
     }
-    pool.hear(node, ask, this.#parts.now())
+    pool.receiveRequest(node, request, this.#parts.now())
     // A restarted node must not reuse the permits of attempts that are still running in a separate worker.
-    if (this.#parts.isUncounted(ask.handler)) pool.holdTo(node, ask.held)
-    this.#lookForNews(pool)
-    this.#due.add(pool)
+    if (this.#parts.isUncounted(request.handler)) pool.capQuota(node, request.held)
+    this.#queueUnsharedStarts(pool)
+    this.#dirtyPools.add(pool)
     this.isActive = true
   }
 
   /** Makes the next `flush` rebalance every pool, for example after the majority is restored. */
-  lookAtAll(): void {
-    for (const pool of this.#pools.values()) this.#due.add(pool)
+  markAllDirty(): void {
+    for (const pool of this.#pools.values()) this.#dirtyPools.add(pool)
   }
 
   /** Discards the pools whose ranges changed owner, because their state is stale. */
   drop(isMoved: (key: LimitKey) => boolean): void {
-    for (const pool of this.#pools.values()) if (isMoved(pool.key)) this.#forget(pool)
+    for (const pool of this.#pools.values()) if (isMoved(pool.key)) this.#removePool(pool)
   }
 
-  #forget(pool: PermitPool): void {
+  #removePool(pool: PermitPool): void {
     this.#pools.delete(keyText(pool.key))
-    this.#due.delete(pool)
-    this.#news.delete(pool)
+    this.#dirtyPools.delete(pool)
+    this.#poolsWithUnsharedStarts.delete(pool)
   }
 
-  get hasNews(): boolean {
-    return this.#news.size > 0
+  get hasUnsharedStarts(): boolean {
+    return this.#poolsWithUnsharedStarts.size > 0
   }
 
   /** Returns the starts of the pools that have changed since the last call. */
-  takeCopies(): StartsCopy[] {
+  takeCopies(): SharedStarts[] {
     const now = this.#parts.now()
-    const copies = [...this.#news].flatMap(pool => pool.copy(now) ?? [])
-    this.#news.clear()
-    this.learn(copies)
+    const copies = [...this.#poolsWithUnsharedStarts].flatMap(pool => pool.copy(now) ?? [])
+    this.#poolsWithUnsharedStarts.clear()
+    this.mergeStarts(copies)
     return copies
   }
 
@@ -130,23 +133,24 @@ export class PermitKeeper {
    * Queues a pool's new starts for sharing. Short periods are skipped, because they end before a new coordinator could
    * grant.
    */
-  #lookForNews(pool: PermitPool): void {
-    if (pool.hasNews && pool.periodMs > LEASE_MS + ANSWERED_MS) this.#news.add(pool)
+  #queueUnsharedStarts(pool: PermitPool): void {
+    if (pool.hasUnsharedStarts && pool.periodMs > LEASE_MS + MAJORITY_WINDOW_MS)
+      this.#poolsWithUnsharedStarts.add(pool)
   }
 
   /** Returns all shared starts, for a new process. */
-  allCopies(): StartsCopy[] {
+  allCopies(): SharedStarts[] {
     const now = this.#parts.now()
-    this.#forgetOld(now)
+    this.#expireCopies(now)
     return Array.from(this.#copies.values(), ({ copy, at }) => agedCopy(copy, now - at))
   }
 
-  learn(copies: readonly StartsCopy[]): void {
+  mergeStarts(copies: readonly SharedStarts[]): void {
     const now = this.#parts.now()
-    if (now >= this.#sweptAt + SWEEP_MS) this.#forgetOld(now)
+    if (now >= this.#sweptAt + SWEEP_MS) this.#expireCopies(now)
     for (const copy of copies) {
       const text = keyText(copy)
-      this.#pools.get(text)?.learn(copy, now)
+      this.#pools.get(text)?.mergeStarts(copy, now)
       const known = this.#copies.get(text)
       const before = known === undefined ? [] : agedCopy(known.copy, now - known.at).starts
       // Keep the higher count, because a new coordinator may know less about a dead process.
@@ -157,14 +161,14 @@ export class PermitKeeper {
     }
   }
 
-  #forgetOld(now: number): void {
+  #expireCopies(now: number): void {
     this.#sweptAt = now
     for (const [text, { copy, at }] of this.#copies) if (now >= at + copy.periodMs) this.#copies.delete(text)
   }
 
   /** Marks a node as restarted, so that its permits expire with their lease. */
-  ended(node: string): void {
-    for (const pool of this.#pools.values()) pool.ended(node)
+  markRestarted(node: string): void {
+    for (const pool of this.#pools.values()) pool.markRestarted(node)
   }
 
   /** Removes expired holders and unused pools. */
@@ -172,47 +176,48 @@ export class PermitKeeper {
     const { now, isLive } = this.#parts
     this.isActive = false
     for (const pool of this.#pools.values()) {
-      if (pool.expire(now(), LEASE_MS, isLive)) this.#due.add(pool)
-      this.#lookForNews(pool)
+      if (pool.expire(now(), LEASE_MS, isLive)) this.#dirtyPools.add(pool)
+      this.#queueUnsharedStarts(pool)
       if (pool.hasHolders) this.isActive = true
-      else if (pool.isIdle(now())) this.#forget(pool)
+      else if (pool.isIdle(now())) this.#removePool(pool)
     }
   }
 
   /** Rebalances the changed pools, and returns the grants to send. */
-  flush(): Told[] {
+  flush(): AddressedGrant[] {
     const now = this.#parts.now()
-    if (now >= this.#nextAt) this.lookAtAll()
-    if (this.#due.size === 0) return []
+    if (now >= this.#nextAt) this.markAllDirty()
+    if (this.#dirtyPools.size === 0) return []
     this.#nextAt = now >= this.#nextAt ? Number.POSITIVE_INFINITY : this.#nextAt
-    const { refusal: refusalOf, ownedSince, isAlone } = this.#parts
-    const apart = refusalOf()
-    const told: Told[] = []
-    for (const pool of this.#due) {
+    const { noMajorityReason: refusalOf, ownedSince, isOnlyNode: isAlone } = this.#parts
+    const noMajority = refusalOf()
+    const grants: AddressedGrant[] = []
+    for (const pool of this.#dirtyPools) {
       const isOwn = isAlone() || ownedSince(pool.key) !== undefined
-      const refusal = apart ?? (isOwn ? undefined : 'another node is taking over enforcement of the limit')
-      const notYet = refusal === undefined ? this.#notYet(pool.key, now) : undefined
-      if (refusal === undefined && notYet === undefined)
+      const rejection =
+        noMajority ?? (isOwn ? undefined : 'another node is taking over enforcement of the limit')
+      const pauseReason = rejection === undefined ? this.#pauseReason(pool.key, now) : undefined
+      if (rejection === undefined && pauseReason === undefined)
         this.#nextAt = Math.min(this.#nextAt, pool.balance(now) ?? Number.POSITIVE_INFINITY)
       // Without ownership and a majority, leases are not renewed. During a takeover pause, existing leases are renewed.
-      for (const { node, grant } of pool.tell(refusal ?? notYet))
-        told.push({ node, grant: refusal === undefined ? grant : { ...grant, at: -LEASE_MS } })
-      if (pool.isIdle(now)) this.#forget(pool)
+      for (const { node, grant } of pool.takeGrants(rejection ?? pauseReason))
+        grants.push({ node, grant: rejection === undefined ? grant : { ...grant, at: -LEASE_MS } })
+      if (pool.isIdle(now)) this.#removePool(pool)
       // Keep the pool's unshared starts. This node may be about to own the range, and they will not be reported again.
       else if (!isOwn) this.#pools.delete(keyText(pool.key))
     }
-    this.#due.clear()
-    return told
+    this.#dirtyPools.clear()
+    return grants
   }
 
-  #notYet(key: LimitKey, now: number): string | undefined {
-    const { ownedSince, isAlone, isUncounted } = this.#parts
+  #pauseReason(key: LimitKey, now: number): string | undefined {
+    const { ownedSince, isOnlyNode: isAlone, isUncounted } = this.#parts
     if (isUncounted(key.handler)) {
-      this.#nextAt = Math.min(this.#nextAt, now + UNCOUNTED_MS)
+      this.#nextAt = Math.min(this.#nextAt, now + UNCOUNTED_POLL_MS)
       return 'a node failed, and its runs may still occupy concurrency slots in a separate worker process'
     }
     if (isAlone()) return undefined
-    const openAt = (ownedSince(key) ?? now) + LEASE_MS + ANSWERED_MS
+    const openAt = (ownedSince(key) ?? now) + LEASE_MS + MAJORITY_WINDOW_MS
     if (now >= openAt) return undefined
     this.#nextAt = Math.min(this.#nextAt, openAt)
     return "the previous limit coordinator's slots may still be in use"
@@ -220,7 +225,7 @@ export class PermitKeeper {
 }
 
 /** Returns the copy as of `agoMs` later, without the starts that have expired. */
-function agedCopy(copy: StartsCopy, agoMs: number): StartsCopy {
+function agedCopy(copy: SharedStarts, agoMs: number): SharedStarts {
   const starts = copy.starts.map(([process, ages]) => {
     const aged = ages.map(([age, count]) => [age + agoMs, count] as const)
     return [process, aged.filter(([age]) => age < copy.periodMs)] as const

@@ -13,7 +13,7 @@
  */
 
 import { type Bound, type Rate, stricterBound } from '../../model/task/limits.ts'
-import type { LimitKey, PermitAsk, PermitGrant, StartsCopy } from '../../model/wire/limits.ts'
+import type { LimitKey, PermitGrant, QuotaRequest, SharedStarts } from '../../model/wire/limits.ts'
 import { RateWindow } from './rate-window.ts'
 
 interface Holder {
@@ -24,8 +24,8 @@ interface Holder {
   /** The quota most recently assigned to the node. */
   quota: number
   /** The grants that the node has not acknowledged, oldest first. */
-  unseen: Array<{ readonly n: number; readonly quota: number; readonly starts: number }>
-  wants: number
+  unacknowledged: Array<{ readonly n: number; readonly quota: number; readonly starts: number }>
+  permitsWanted: number
   startsWanted: number
   /** The starts allocated to the node since the last grant was sent. */
   starts: number
@@ -34,24 +34,24 @@ interface Holder {
    * granted.
    */
   pending: number | undefined
-  life: number | undefined
-  heardAt: number
+  incarnation: number | undefined
+  lastRequestAt: number
   /** The `at` of the node's latest request. */
   at: number
   servedAt: number
   startsServedAt: number
   /** True if a grant must be sent to the node. */
-  isDue: boolean
+  needsGrant: boolean
   /** True if the node has restarted, so its current process does not hold these permits. */
-  hasEnded: boolean
+  hasRestarted: boolean
 }
 
 /** How long a node keeps a contested permit when the quotas differ by only one. */
-const TURN_MS = 200
+const TIME_SLICE_MS = 200
 /** A node that is silent for this long loses its permits, even if it is still considered live. */
 const SILENT_MS_MAX = 30_000
 
-export interface Told {
+export interface AddressedGrant {
   readonly node: string
   readonly grant: PermitGrant
 }
@@ -63,7 +63,7 @@ export class PermitPool {
   /** The starts within the last period, by process. */
   readonly #windows = new Map<string, RateWindow>()
   /** True if starts were added since the last call of `copy`. */
-  hasNews = false
+  hasUnsharedStarts = false
   /** The strictest limit that any holder has reported. */
   #bound: Bound = {}
   /** The most recent rate. Starts keep counting while no worker declares a rate, for example during a restart. */
@@ -78,11 +78,11 @@ export class PermitPool {
   /** True if the pool has no holders and no starts within the last period. */
   isIdle(now: number): boolean {
     if (this.#holders.size > 0) return false
-    return this.#begun(now) === 0
+    return this.#countRecentStarts(now) === 0
   }
 
   /** Returns the number of starts within the last period. */
-  #begun(now: number): number {
+  #countRecentStarts(now: number): number {
     const rate = this.#rate
     if (rate === undefined) return 0
     let begun = 0
@@ -118,53 +118,64 @@ export class PermitPool {
     return taken
   }
 
-  hear(node: string, ask: PermitAsk, now: number): void {
+  receiveRequest(node: string, request: QuotaRequest, now: number): void {
     const known = this.#holders.get(node)
-    if (known !== undefined && known.life !== ask.life) this.#countPending(known, now)
+    if (known !== undefined && known.incarnation !== request.life) this.#countPending(known, now)
     const holder: Holder = known ?? {
-      ...{ node, bound: ask.bound, granted: 0, quota: ask.held, unseen: [], wants: 0, startsWanted: 0 },
+      ...{
+        node,
+        bound: request.bound,
+        granted: 0,
+        quota: request.held,
+        unacknowledged: [],
+        permitsWanted: 0,
+        startsWanted: 0,
+      },
       ...{
         starts: 0,
-        pending: ask.pending,
-        life: ask.life,
-        heardAt: now,
-        at: ask.at,
+        pending: request.pending,
+        incarnation: request.life,
+        lastRequestAt: now,
+        at: request.at,
         servedAt: 0,
         startsServedAt: 0,
-        isDue: true,
-        hasEnded: false,
+        needsGrant: true,
+        hasRestarted: false,
       },
     }
     this.#holders.set(node, holder)
     // Unacknowledged grants count too, because the node may be using any of them.
-    holder.unseen = holder.unseen.filter(({ n }) => n > ask.seen)
-    const most = holder.unseen.reduce((max, { quota }) => Math.max(max, quota), ask.held)
-    const underWay = most - ask.held
+    holder.unacknowledged = holder.unacknowledged.filter(({ n }) => n > request.seen)
+    const most = holder.unacknowledged.reduce((max, { quota }) => Math.max(max, quota), request.held)
+    const inFlight = most - request.held
     holder.granted = most
-    if (holder.unseen.length === 0) holder.quota = Math.min(holder.quota, ask.held)
-    holder.wants = Math.max(0, ask.wants - underWay)
-    holder.startsWanted = Math.max(0, ask.starts - holder.unseen.reduce((sum, { starts }) => sum + starts, 0))
-    holder.pending = ask.pending
-    holder.life = ask.life
-    holder.bound = ask.bound
-    holder.heardAt = now
-    holder.at = ask.at
-    holder.isDue = true
-    holder.hasEnded = false
-    this.#lookAtBounds()
-    const rate = ask.bound.rate ?? this.#rate
-    if (rate !== undefined) this.#hearStarts(node, ask, rate, now)
+    if (holder.unacknowledged.length === 0) holder.quota = Math.min(holder.quota, request.held)
+    holder.permitsWanted = Math.max(0, request.wants - inFlight)
+    holder.startsWanted = Math.max(
+      0,
+      request.starts - holder.unacknowledged.reduce((sum, { starts }) => sum + starts, 0),
+    )
+    holder.pending = request.pending
+    holder.incarnation = request.life
+    holder.bound = request.bound
+    holder.lastRequestAt = now
+    holder.at = request.at
+    holder.needsGrant = true
+    holder.hasRestarted = false
+    this.#updateBound()
+    const rate = request.bound.rate ?? this.#rate
+    if (rate !== undefined) this.#recordStarts(node, request, rate, now)
   }
 
   /** Lowers the node's quota to at most `quota`. */
-  holdTo(node: string, quota: number): void {
+  capQuota(node: string, quota: number): void {
     const holder = this.#holders.get(node)
     if (holder !== undefined) holder.quota = Math.min(holder.quota, quota)
   }
 
-  #hearStarts(
+  #recordStarts(
     node: string,
-    { life = 0, pending, back, recent, begun = [] }: PermitAsk,
+    { life = 0, pending, back, recent, begun = [] }: QuotaRequest,
     rate: Rate,
     now: number,
   ): void {
@@ -174,53 +185,53 @@ export class PermitPool {
     if (recent === undefined && begun.length === 0 && back === 0) return
     const window = this.#windowOf(process)
     if (pending === undefined) window.remove(back)
-    window.join(now, recent ?? begun, rate)
-    this.hasNews = true
+    window.addReported(now, recent ?? begun, rate)
+    this.hasUnsharedStarts = true
   }
 
   /** Returns the recent starts for sharing with other nodes, or undefined if there are none. */
-  copy(now: number): StartsCopy | undefined {
+  copy(now: number): SharedStarts | undefined {
     const rate = this.#rate
-    this.hasNews = false
-    if (rate === undefined || this.#begun(now) === 0) return undefined
+    this.hasUnsharedStarts = false
+    if (rate === undefined || this.#countRecentStarts(now) === 0) return undefined
     const starts = Array.from(this.#windows, ([process, window]) => [process, window.ages(now)] as const)
     return { ...this.key, periodMs: rate.periodMs, starts }
   }
 
   /** Merges the starts that another coordinator counted. For each process, the higher count wins. */
-  learn({ starts, periodMs }: StartsCopy, now: number): void {
+  mergeStarts({ starts, periodMs }: SharedStarts, now: number): void {
     const rate = { max: 0, periodMs }
     this.#rate ??= rate
     for (const [process, ages] of starts) {
       const known = this.#windows.get(process)?.count(now, rate) ?? 0
       if (known >= ages.reduce((sum, [, count]) => sum + count, 0)) continue
       this.#windows.delete(process)
-      this.#windowOf(process).join(now, ages, rate)
+      this.#windowOf(process).addReported(now, ages, rate)
     }
   }
 
   /** Counts a lost process's unused starts as used, because their handlers may have just started. */
   #countPending(holder: Holder, now: number): void {
-    const { node, life = 0 } = holder
+    const { node, incarnation: life = 0 } = holder
     if (this.#rate !== undefined && pendingOf(holder) > 0) {
       this.#windowOf(`${node}/${life}`).add(now, pendingOf(holder), this.#rate)
-      this.hasNews = true
+      this.hasUnsharedStarts = true
     }
     holder.starts = 0
-    holder.unseen = holder.unseen.map(each => ({ ...each, starts: 0 }))
+    holder.unacknowledged = holder.unacknowledged.map(each => ({ ...each, starts: 0 }))
   }
 
   /** Marks a node as restarted, so that its permits expire with their lease. */
-  ended(node: string): void {
+  markRestarted(node: string): void {
     const holder = this.#holders.get(node)
-    if (holder !== undefined) holder.hasEnded = true
+    if (holder !== undefined) holder.hasRestarted = true
   }
 
   /** Removes the holders that are dead or unreachable. Returns true if that freed any permits. */
   expire(now: number, leaseMs: number, isLive: (node: string) => boolean): boolean {
     let hasLost = false
     for (const [node, holder] of this.#holders) {
-      const { heardAt, granted, hasEnded } = holder
+      const { lastRequestAt: heardAt, granted, hasRestarted: hasEnded } = holder
       const silentMs = now - heardAt
       const mayHold = isLive(node) && !hasEnded
       if (silentMs <= leaseMs || (mayHold && silentMs <= SILENT_MS_MAX)) continue
@@ -228,7 +239,7 @@ export class PermitPool {
       if (granted > 0) hasLost = true
       this.#countPending(holder, now)
     }
-    this.#lookAtBounds()
+    this.#updateBound()
     return hasLost
   }
 
@@ -244,27 +255,27 @@ export class PermitPool {
   }
 
   /** Returns the grants that must be sent. `why` explains to the nodes why nothing new is granted. */
-  tell(why?: string): Told[] {
-    const told: Told[] = []
+  takeGrants(why?: string): AddressedGrant[] {
+    const grants: AddressedGrant[] = []
     const { taken } = this
     for (const holder of this.#holders.values()) {
-      if (!holder.isDue) continue
+      if (!holder.needsGrant) continue
       const { node, quota, starts, at } = holder
-      holder.isDue = false
+      holder.needsGrant = false
       const n = this.#nextNumber()
-      holder.unseen.push({ n, quota, starts })
+      holder.unacknowledged.push({ n, quota, starts })
       holder.starts = 0
-      told.push({
+      grants.push({
         node,
         grant: { ...this.key, n, quota, starts, at, taken, ...(why === undefined ? {} : { why }) },
       })
-      if (holder.granted + quota + holder.wants + holder.startsWanted + pendingOf(holder) === 0)
+      if (holder.granted + quota + holder.permitsWanted + holder.startsWanted + pendingOf(holder) === 0)
         this.#holders.delete(node)
     }
-    return told
+    return grants
   }
 
-  #lookAtBounds(): void {
+  #updateBound(): void {
     let strictest: Bound | undefined
     for (const { bound } of this.#holders.values()) strictest = stricterBound(strictest, bound)
     if (strictest !== undefined) this.#bound = strictest
@@ -275,7 +286,7 @@ export class PermitPool {
     const holders = [...this.#holders.values()]
     let free = max - this.taken
     for (; free > 0; ) {
-      const next = poorest(holders)
+      const next = neediestHolder(holders)
       if (next === undefined) return undefined
       // If the node still holds a recalled permit, cancel the recall instead of using a free permit.
       if (next.quota < next.granted) next.quota++
@@ -284,21 +295,21 @@ export class PermitPool {
         next.granted++
         free--
       }
-      next.wants--
+      next.permitsWanted--
       next.servedAt = now
-      next.isDue = true
+      next.needsGrant = true
     }
-    this.#lower(holders, max)
+    this.#reduceQuotas(holders, max)
     return this.#recall(holders, now)
   }
 
   /** Reduces the largest quotas until the total fits a lowered limit. */
-  #lower(holders: readonly Holder[], max: number): void {
-    let told = holders.reduce((sum, { quota }) => sum + quota, 0)
-    for (; told > max; told--) {
-      const rich = richest(holders, ({ quota }) => quota)
-      rich.quota--
-      rich.isDue = true
+  #reduceQuotas(holders: readonly Holder[], max: number): void {
+    let totalQuota = holders.reduce((sum, { quota }) => sum + quota, 0)
+    for (; totalQuota > max; totalQuota--) {
+      const largest = largestHolder(holders, ({ quota }) => quota)
+      largest.quota--
+      largest.needsGrant = true
     }
   }
 
@@ -306,30 +317,30 @@ export class PermitPool {
   #recall(holders: readonly Holder[], now: number): number | undefined {
     const shares = new Map(holders.map(holder => [holder, holder.quota]))
     const shareOf = (holder: Holder): number => shares.get(holder) as number
-    const poor = (): Holder | undefined =>
+    const nextWaiting = (): Holder | undefined =>
       holders
-        .filter(holder => shareOf(holder) < holder.quota + holder.wants)
+        .filter(holder => shareOf(holder) < holder.quota + holder.permitsWanted)
         .reduce<Holder | undefined>((a, b) => (a === undefined || shareOf(b) < shareOf(a) ? b : a), undefined)
     // First account for the permits that are already being returned.
-    let coming = holders.reduce((sum, { granted, quota }) => sum + Math.max(0, granted - quota), 0)
-    const isComing = coming > 0
-    for (; coming > 0; coming--) {
-      const next = poor()
+    let returning = holders.reduce((sum, { granted, quota }) => sum + Math.max(0, granted - quota), 0)
+    const isReturning = returning > 0
+    for (; returning > 0; returning--) {
+      const next = nextWaiting()
       if (next === undefined) return undefined
       shares.set(next, shareOf(next) + 1)
     }
     for (;;) {
-      const next = poor()
+      const next = nextWaiting()
       if (next === undefined) return undefined
-      const rich = richest(holders, shareOf)
-      const difference = shareOf(rich) - shareOf(next)
+      const largest = largestHolder(holders, shareOf)
+      const difference = shareOf(largest) - shareOf(next)
       if (difference < 1) return undefined
-      if (difference === 1 && (isComing || now < rich.servedAt + TURN_MS))
-        return Math.max(rich.servedAt + TURN_MS, now + 1)
-      shares.set(rich, shareOf(rich) - 1)
+      if (difference === 1 && (isReturning || now < largest.servedAt + TIME_SLICE_MS))
+        return Math.max(largest.servedAt + TIME_SLICE_MS, now + 1)
+      shares.set(largest, shareOf(largest) - 1)
       shares.set(next, shareOf(next) + 1)
-      rich.quota--
-      rich.isDue = true
+      largest.quota--
+      largest.needsGrant = true
       if (difference === 1) return undefined
     }
   }
@@ -340,7 +351,7 @@ export class PermitPool {
     const waiting = [...this.#holders.values()]
       .filter(({ startsWanted }) => startsWanted > 0)
       .sort((a, b) => a.startsServedAt - b.startsServedAt)
-    let free = rate.max - this.#begun(now)
+    let free = rate.max - this.#countRecentStarts(now)
     for (const holder of this.#holders.values()) free -= pendingOf(holder)
     for (const [i, holder] of waiting.entries()) {
       if (free <= 0) break
@@ -348,7 +359,7 @@ export class PermitPool {
       holder.startsWanted -= given
       holder.starts += given
       holder.startsServedAt = now
-      holder.isDue = true
+      holder.needsGrant = true
       free -= given
       if (holder.pending === undefined) this.#windowOf(`${holder.node}/0`).add(now, given, rate)
     }
@@ -360,15 +371,15 @@ export class PermitPool {
 }
 
 /** Returns the number of starts that were granted to a node and are not known to be used. */
-function pendingOf({ pending, starts, unseen }: Holder): number {
+function pendingOf({ pending, starts, unacknowledged: unseen }: Holder): number {
   return pending === undefined ? 0 : unseen.reduce((sum, each) => sum + each.starts, pending + starts)
 }
 
 /** Returns the waiting holder with the smallest quota. The least recently served holder wins a tie. */
-function poorest(holders: readonly Holder[]): Holder | undefined {
+function neediestHolder(holders: readonly Holder[]): Holder | undefined {
   let found: Holder | undefined
   for (const holder of holders) {
-    if (holder.wants <= 0) continue
+    if (holder.permitsWanted <= 0) continue
     const isPoorer =
       found === undefined ||
       holder.quota < found.quota ||
@@ -378,6 +389,6 @@ function poorest(holders: readonly Holder[]): Holder | undefined {
   return found
 }
 
-function richest(holders: readonly Holder[], of: (holder: Holder) => number): Holder {
+function largestHolder(holders: readonly Holder[], of: (holder: Holder) => number): Holder {
   return holders.reduce((a, b) => (of(b) > of(a) || (of(b) === of(a) && b.servedAt < a.servedAt) ? b : a))
 }

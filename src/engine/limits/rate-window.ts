@@ -15,7 +15,7 @@ interface Entry {
  * The target number of entries per period. There can be twice as many. More entries make expiry more precise but use
  * more memory.
  */
-const ENTRIES = 50
+const ENTRIES_PER_PERIOD = 50
 
 export class RateWindow {
   #entries: Entry[] = []
@@ -23,13 +23,13 @@ export class RateWindow {
 
   /** Returns the number of starts within the last period. */
   count(now: number, { periodMs }: Rate): number {
-    let over = 0
+    let expiredCount = 0
     for (const { at, count } of this.#entries) {
       if (at + periodMs > now) break
       this.#count -= count
-      over++
+      expiredCount++
     }
-    if (over > 0) this.#entries.splice(0, over)
+    if (expiredCount > 0) this.#entries.splice(0, expiredCount)
     return this.#count
   }
 
@@ -37,8 +37,8 @@ export class RateWindow {
     if (count <= 0) return
     this.#count += count
     const last = this.#entries.at(-1)
-    const isClose = last !== undefined && now < last.from + periodMs / ENTRIES
-    if (isClose && this.#entries.length >= ENTRIES) {
+    const isClose = last !== undefined && now < last.from + periodMs / ENTRIES_PER_PERIOD
+    if (isClose && this.#entries.length >= ENTRIES_PER_PERIOD) {
       last.at = Math.max(last.at, now)
       last.count += count
     } else this.#entries.push({ from: now, at: now, count })
@@ -68,7 +68,7 @@ export class RateWindow {
   }
 
   /** Adds the starts that another node has reported. */
-  join(now: number, ages: ReadonlyArray<readonly [number, number]>, rate: Rate): void {
+  addReported(now: number, ages: ReadonlyArray<readonly [number, number]>, rate: Rate): void {
     // Entries stay in arrival order. At worst, an out-of-order start counts for too long.
     for (const [age, count] of ages)
       if (age >= 0)

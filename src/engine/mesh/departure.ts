@@ -109,13 +109,13 @@ export class Departure {
     const renew = (): Promise<void> => renewAtNextStart(this.#host.store.shared)
     const { running, store } = this.#host
     return new Drain({
-      ...{ clock, ranges, membership, running, renew, copies: store.copies },
-      isKeptOnce: () => replicas.placement.places === 1,
+      ...{ clock, ranges, membership, running, renew, copies: store.historyTransfer },
+      isKeptOnce: () => replicas.placement.replicaCount === 1,
       // No member copies an unused range or fetches its history, so the drain must not wait for it.
-      kept: () =>
+      storedRanges: () =>
         replicas.placement
           .rangesOf(store.identity.meta.store)
-          .filter(range => ranges.replica(range)?.holds === true),
+          .filter(range => ranges.replica(range)?.hasData === true),
     })
   }
 }

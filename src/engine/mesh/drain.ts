@@ -21,26 +21,26 @@ import { waitUntil } from '../../lib/try-again.ts'
 import type { DrainView } from '../../model/task/views.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Membership } from '../../protocols/membership/membership.ts'
-import type { ViewStore } from '../../protocols/membership/view.ts'
-import type { PastCopies } from '../store/history/past-copies.ts'
+import type { ViewMember } from '../../protocols/membership/view.ts'
+import type { HistoryTransfer } from '../store/history/past-copies.ts'
 import type { Ranges } from './ranges/ranges.ts'
 
 /** The longest wait between two pages while a new owner fetches the history of an unreplicated range. */
-const PAST_MS_MAX = 60_000
-const LOOK_MS = 50
+const HISTORY_PAGE_TIMEOUT_MS = 60_000
+const POLL_INTERVAL_MS = 50
 /** The timeout of one handover round. Ranges that no member accepted are offered again in the next round. */
 const HAND_OVER_MS = 3000
 
 interface DrainParts {
   readonly clock: Clock
-  readonly ranges: Pick<Ranges, 'handOver' | 'status' | 'holding'>
+  readonly ranges: Pick<Ranges, 'handOver' | 'status' | 'storedRangeCount'>
   readonly membership: Pick<Membership, 'withdraw' | 'leave' | 'isAdmitted'>
   /** Whether each range has only one replica. */
   readonly isKeptOnce: () => boolean
   /** Returns the ranges for which this node stores data. */
-  readonly kept: () => readonly number[]
+  readonly storedRanges: () => readonly number[]
   /** The progress of history transfers, or undefined if run history is disabled. */
-  readonly copies: Pick<PastCopies, 'given' | 'pagesGiven'> | undefined
+  readonly copies: Pick<HistoryTransfer, 'servedRanges' | 'pagesServed'> | undefined
   /** Returns the number of attempts running on this node. */
   readonly running: () => number
   /** Gives the data directory a new member identity at its next start. */
@@ -57,63 +57,69 @@ export class Drain {
 
   get view(): DrainView {
     const { ranges, running } = this.#parts
-    return { step: this.#step, acting: ranges.status().acting, running: running(), holding: ranges.holding }
+    return {
+      step: this.#step,
+      acting: ranges.status().acting,
+      running: running(),
+      holding: ranges.storedRangeCount,
+    }
   }
 
   /** Resolves when the member has left. A step that exceeds `limitMs` is left unfinished. */
   async run(limitMs = Number.POSITIVE_INFINITY): Promise<void> {
-    const { ranges, membership, running, renew, isKeptOnce, kept, copies } = this.#parts
-    const leftAlone = isKeptOnce() ? kept() : []
+    const { ranges, membership, running, renew, isKeptOnce, storedRanges: kept, copies } = this.#parts
+    const unreplicatedRanges = isKeptOnce() ? kept() : []
     if (!isKeptOnce())
-      await this.#until(async () => {
+      await this.#waitUntil(async () => {
         await ranges.handOver(Math.min(limitMs, HAND_OVER_MS))
         return ranges.status().acting === 0
       }, limitMs)
     this.#step = 'runs'
-    await this.#until(() => running() === 0, limitMs)
+    await this.#waitUntil(() => running() === 0, limitMs)
     this.#step = 'copies'
-    copies?.given.clear()
+    copies?.servedRanges.clear()
     // An operator may have removed this member in the meantime.
     if (membership.isAdmitted) membership.withdraw()
-    await this.#until(() => ranges.holding === 0, limitMs)
-    if (copies !== undefined) await this.#givePast(copies, leftAlone, Math.min(limitMs, PAST_MS_MAX))
+    await this.#waitUntil(() => ranges.storedRangeCount === 0, limitMs)
+    if (copies !== undefined)
+      await this.#awaitHistoryTransfer(copies, unreplicatedRanges, Math.min(limitMs, HISTORY_PAGE_TIMEOUT_MS))
     this.#step = 'leaving'
     if (membership.isAdmitted) await membership.leave()
     await renew()
     this.#step = 'left'
   }
 
-  async #givePast(
+  async #awaitHistoryTransfer(
     copies: NonNullable<DrainParts['copies']>,
     ranges: readonly number[],
     limitMs: number,
   ): Promise<void> {
-    const isDone = (): boolean => ranges.every(range => copies.given.has(range))
-    for (let before = -1; !isDone() && copies.pagesGiven !== before; ) {
-      before = copies.pagesGiven
-      await this.#until(isDone, limitMs)
+    const isDone = (): boolean => ranges.every(range => copies.servedRanges.has(range))
+    for (let before = -1; !isDone() && copies.pagesServed !== before; ) {
+      before = copies.pagesServed
+      await this.#waitUntil(isDone, limitMs)
     }
   }
 
-  #until(isDone: () => boolean | Promise<boolean>, forMs: number): Promise<void> {
-    return waitUntil(this.#parts.clock, isDone, { pauseMs: LOOK_MS, forMs })
+  #waitUntil(isDone: () => boolean | Promise<boolean>, forMs: number): Promise<void> {
+    return waitUntil(this.#parts.clock, isDone, { pauseMs: POLL_INTERVAL_MS, forMs })
   }
 }
 
 // --- Resolving the argument of `carillon forget`
 
 /** A shorter partial ID is probably a typo. */
-const PIECE_LENGTH_MIN = 6
+const PARTIAL_ID_LENGTH_MIN = 6
 
 /**
  * Returns the members that match `who` and are not live. `who` is a prefix of a store ID, a node name, a node ID, or
  * the suffix of a node ID that `carillon peers` prints.
  */
-export function storesToForget(stores: ReadonlyArray<ViewStore & NamedNode>, who: string): ViewStore[] {
-  const isPiece = who.length >= PIECE_LENGTH_MIN
+export function membersToForget(stores: ReadonlyArray<ViewMember & NamedNode>, who: string): ViewMember[] {
+  const mayBePartialId = who.length >= PARTIAL_ID_LENGTH_MIN
   const found = stores.filter(
     ({ store, node, name }) =>
-      node === who || name === who || (isPiece && (store.startsWith(who) || node.endsWith(who))),
+      node === who || name === who || (mayBePartialId && (store.startsWith(who) || node.endsWith(who))),
   )
   const [first] = found
   if (first === undefined)

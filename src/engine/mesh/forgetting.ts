@@ -16,29 +16,29 @@ import type { Clock } from '../../ports/clock.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
 
 /** How often the mesh's health is checked while a member is due for removal. */
-const LOOK_MS = 10_000
+const CHECK_INTERVAL_MS = 10_000
 
 /** A live member's report on the health of the mesh. */
-export type Witness = Pick<MeshView, 'view' | 'ranges' | 'strict' | 'draining'>
+export type HealthReport = Pick<MeshView, 'view' | 'ranges' | 'strict' | 'draining'>
 
-interface ForgettingParts {
+interface AutoForgetParts {
   readonly clock: Clock
   readonly view: () => MemberView
   /** Collects reports from this member and all members that respond. */
-  readonly witnesses: () => Promise<readonly Witness[]>
+  readonly healthReports: () => Promise<readonly HealthReport[]>
   readonly forget: (store: StoreId) => Promise<void>
   readonly failed: (error: unknown) => void
 }
 
-export class Forgetting {
-  readonly #parts: ForgettingParts
+export class AutoForget {
+  readonly #parts: AutoForgetParts
   readonly #afterMs: number
   readonly #stopped = new AbortController()
   /** Since when each member has been continuously `gone`, as observed by this process. */
   #goneSince = new Map<StoreId, number>()
   #isWatching = false
 
-  constructor(parts: ForgettingParts, afterMs: number) {
+  constructor(parts: AutoForgetParts, afterMs: number) {
     this.#parts = parts
     this.#afterMs = afterMs
   }
@@ -57,31 +57,39 @@ export class Forgetting {
   }
 
   async #watch(): Promise<void> {
-    const { clock, view, witnesses, forget } = this.#parts
+    const { clock, view, healthReports: witnesses, forget } = this.#parts
     const { signal } = this.#stopped
     while (this.#goneSince.size > 0 && !signal.aborted) {
-      await sleep(clock, LOOK_MS, signal)
-      if (signal.aborted || this.#overdue() === undefined) continue
-      const said = await witnesses()
+      await sleep(clock, CHECK_INTERVAL_MS, signal)
+      if (signal.aborted || this.#findOverdueMember() === undefined) continue
+      const reports = await witnesses()
       // Remove one member per check. The next removal needs reports about the new view.
-      const store = this.#overdue()
-      if (store !== undefined && !signal.aborted && isWhole(view(), said)) await forget(store)
+      const store = this.#findOverdueMember()
+      if (store !== undefined && !signal.aborted && isSafeToForget(view(), reports)) await forget(store)
     }
     this.#isWatching = false
   }
 
   /** Returns the first member due for removal. The order is the same on every node. */
-  #overdue(): StoreId | undefined {
+  #findOverdueMember(): StoreId | undefined {
     const before = this.#parts.clock.monotonic() - this.#afterMs
     return [...this.#goneSince].find(([, since]) => since <= before)?.[0]
   }
 }
 
 /** Whether the mesh is fully replicated and healthy without its `gone` members. */
-export function isWhole({ id, stores, replicas, ranges }: MemberView, said: readonly Witness[]): boolean {
+export function isSafeToForget(
+  { id, stores, replicas, ranges }: MemberView,
+  reports: readonly HealthReport[],
+): boolean {
   const live = stores.filter(({ state }) => state === 'live').length
-  if (live < replicas || live * 2 <= stores.length || said.length !== live) return false
-  const isCalm = ({ view, ranges: { unsure, belowReplicas, copying }, strict, draining }: Witness): boolean =>
+  if (live < replicas || live * 2 <= stores.length || reports.length !== live) return false
+  const isHealthy = ({
+    view,
+    ranges: { unsure, belowReplicas, copying },
+    strict,
+    draining,
+  }: HealthReport): boolean =>
     view === id && unsure + belowReplicas + copying === 0 && draining === null && !strict?.missed.length
-  return said.every(isCalm) && said.reduce((sum, each) => sum + each.ranges.owned, 0) === ranges
+  return reports.every(isHealthy) && reports.reduce((sum, each) => sum + each.ranges.owned, 0) === ranges
 }

@@ -5,9 +5,9 @@
 
 import { CarillonError } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
-import { UNHEARD, unheardText } from '../../model/task/freeze.ts'
+import { FREEZE_UNKNOWN_CODE, freezeUnknownText } from '../../model/task/freeze.ts'
 import type { MeshView } from '../../model/task/views.ts'
-import type { CallAnswers, KnownVoters, MeshCalls, MeshRequest } from '../../model/wire/calls.ts'
+import type { CallResponses, KnownVoters, MeshCalls, MeshRequest } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Network } from '../../ports/network.ts'
 import { type Random, streamOf } from '../../ports/random.ts'
@@ -28,22 +28,22 @@ import { StrictRuns, type StrictRunsParts } from '../runs/strict/strict-runs.ts'
 import type { Takeover } from '../runs/takeover.ts'
 import type { OpenedStore, TaskStore } from '../store/task-store.ts'
 import { Departure, type DepartureHost } from './departure.ts'
-import { storesToForget } from './drain.ts'
-import { Forgetting } from './forgetting.ts'
+import { membersToForget } from './drain.ts'
+import { AutoForget } from './forgetting.ts'
 import { routeNetworkEvents } from './network-events.ts'
 import { NodeNames } from './node-names.ts'
 import { ownershipBy, ownershipMismatch, rangesMismatch } from './ownership-mode.ts'
 import { PeerCapabilities } from './peers/capabilities.ts'
 import { PeerChannels, type SessionKind } from './peers/channels.ts'
 import { ClockSkews, type ClockSkewsOptions, WRONG_CLOCK, wrongClockLine } from './peers/clock-skew.ts'
-import { AllRanges, OtherNodes } from './peers/fan-out.ts'
+import { OtherNodes, RangeFanOut } from './peers/fan-out.ts'
 import { Forwarder, type ForwarderOptions } from './peers/forwarder.ts'
 import { HistoryListing } from './peers/history-listing.ts'
 import { HistorySync } from './peers/history-sync.ts'
 import { limitsMesh, type WatchedMesh } from './peers/limits.ts'
 import { type LinkLimits, PeerLinks } from './peers/links.ts'
-import { nodeToAsk } from './peers/owner-lookup.ts'
-import { Listing } from './peers/task-listing.ts'
+import { reachableOwner } from './peers/owner-lookup.ts'
+import { MeshTaskListing } from './peers/task-listing.ts'
 import type { Placement } from './ranges/placement/placement.ts'
 import { Ranges, type RangesOptions } from './ranges/ranges.ts'
 import { MeshRejection, Readiness } from './readiness.ts'
@@ -83,7 +83,7 @@ interface MeshHost extends DepartureHost {
   readonly forwardedRuns: ForwardedRuns
   /** The node's display name. */
   readonly name: string | undefined
-  readonly freeze: Pick<Freeze, 'joined' | 'heard' | 'isUnheard' | 'waitsForWord'>
+  readonly freeze: Pick<Freeze, 'joined' | 'receiveState' | 'awaitsMeshState' | 'waitsForWord'>
   /** The state in which the store was found at startup. */
   readonly started: OpenedStore
   /** Whether synced writes survive a restart. */
@@ -110,15 +110,15 @@ export class Mesh implements MeshCalls {
   readonly capabilities: PeerCapabilities
   readonly clockSkews: ClockSkews
   readonly forwarder: Forwarder
-  readonly taskListing: Listing
+  readonly taskListing: MeshTaskListing
   readonly historyListing: HistoryListing
   readonly #historySync: HistorySync | undefined
   /** The mesh interface that rate and concurrency limits use. */
   readonly forLimits: WatchedMesh
   readonly #readiness: Readiness
   readonly others: OtherNodes
-  readonly #forgetting: Forgetting | undefined
-  readonly #refusals = new Map<string, string>()
+  readonly #autoForget: AutoForget | undefined
+  readonly #rejections = new Map<string, string>()
   readonly name: string | undefined
   readonly names: NodeNames
   readonly #replicas: ReplicaLocator
@@ -126,9 +126,9 @@ export class Mesh implements MeshCalls {
   readonly #meshRejection: MeshRejection
   /** The warning to show while this node has given up its ranges because its clock is wrong. */
   #wrongClock: string | undefined
-  #seen: MemberView | undefined
+  #previousView: MemberView | undefined
   /** Whether this node started outside any mesh and has not been admitted yet. */
-  #isOutside = false
+  #awaitsAdmission = false
 
   constructor(ports: MeshPorts, options: MeshOptions, host: MeshHost) {
     const { store, requestTurnEnd, failed } = host
@@ -158,11 +158,11 @@ export class Mesh implements MeshCalls {
         founded: ({ meshId }) => events.record({ type: 'founded', meshId }),
         refused: (code, line) => {
           // If members are forgotten automatically, there is no operator who would restart this node.
-          const told =
-            code === 'REMOVED' ? this.departure.removed(line, this.#forgetting !== undefined) : line
-          this.#refusals.set(code, told)
-          this.#meshRejection.told(told)
-          events.record({ type: 'refused', code, line: told })
+          const message =
+            code === 'REMOVED' ? this.departure.removed(line, this.#autoForget !== undefined) : line
+          this.#rejections.set(code, message)
+          this.#meshRejection.recordReason(message)
+          events.record({ type: 'refused', code, line: message })
         },
         rolledBack: line => this.departure.rolledBack(line),
         failed,
@@ -197,11 +197,11 @@ export class Mesh implements MeshCalls {
         probeMs: TIMINGS[options.profile].probeMs,
         meshId: () => this.membership.meshId,
         founders: () => this.membership.founders,
-        heard: node => this.membership.heard(node),
+        heard: node => this.membership.markAlive(node),
         exchangeViews: id => this.membership.exchangeViews(id as StoreId),
-        askForVoters: () => this.clockSkews.askWhileMissing(),
+        askForVoters: () => this.clockSkews.pollWhileMissing(),
         lacks: (node, capability) => this.capabilities.lacks(node, capability),
-        lookAtClock: () => this.clockSkews.look(),
+        detectClockJump: () => this.clockSkews.detectJump(),
         mayBegin: () => this.clockSkews.isCompared() && this.#meshRejection.asMember === undefined,
         isRemoved: id => this.membership.isRemoved(id as StoreId),
         events,
@@ -246,14 +246,14 @@ export class Mesh implements MeshCalls {
         corrected: host.correctClock,
         links: () => this.links.all,
         wasSet: () => this.ranges.replication?.revalidateOwnership(),
-        judged: wrongByMs => this.#clockJudged(wrongByMs),
+        statusChanged: wrongByMs => this.#onClockStatusChanged(wrongByMs),
         answered: (node, { group, name, freeze, capabilities }) => {
           this.names.learn(node, name)
-          this.ranges.toldVoters(node, group)
+          this.ranges.learnVoters(node, group)
           this.capabilities.announced(node, capabilities)
-          host.freeze.heard(freeze)
+          host.freeze.receiveState(freeze)
         },
-        isMissing: () => host.freeze.isUnheard || this.ranges.waitsForVoters,
+        isMissing: () => host.freeze.awaitsMeshState || this.ranges.waitsForVoters,
       },
       requests,
     )
@@ -263,18 +263,18 @@ export class Mesh implements MeshCalls {
       { ...peers, router, rejection, forgetHere: asker => calls.results.forget(asker) },
       requests,
     )
-    this.taskListing = new Listing({ ...peers, here: request => calls.tasks(request) }, requests)
+    this.taskListing = new MeshTaskListing({ ...peers, here: request => calls.tasks(request) }, requests)
     this.historyListing = new HistoryListing({
       ...peers,
-      all: new AllRanges(peers, requests),
+      all: new RangeFanOut(peers, requests),
       here: calls.history,
       backup: calls.backup,
     })
-    const { history, copies } = store
-    if (history.past !== undefined && copies !== undefined)
+    const { history, historyTransfer: copies } = store
+    if (history.runHistory !== undefined && copies !== undefined)
       this.#historySync = new HistorySync({
         ...peers,
-        past: history.past,
+        past: history.runHistory,
         copies,
         links: () => this.links.all,
       })
@@ -285,10 +285,10 @@ export class Mesh implements MeshCalls {
       mayLack: id => this.#replicas.mayLack(store.rangeOf(id)),
     })
     if (options.forgetAfterMs !== undefined)
-      this.#forgetting = new Forgetting(
+      this.#autoForget = new AutoForget(
         {
           ...{ clock, failed, view: peers.view },
-          witnesses: async () => [
+          healthReports: async () => [
             ...(await this.others.statuses()).flatMap(({ mesh }) => mesh ?? []),
             this.status(),
           ],
@@ -301,9 +301,9 @@ export class Mesh implements MeshCalls {
         clock,
         membership: this.membership,
         ranges: meta.ranges,
-        isServed: range => nodeToAsk(peers, range) !== undefined,
+        isServed: range => reachableOwner(peers, range) !== undefined,
         nameOf: node => this.names.textOf(node),
-        disowned: () => this.#refusals.values(),
+        disowned: () => this.#rejections.values(),
         rejection: () => this.#meshRejection.asMember,
       },
       {
@@ -320,36 +320,36 @@ export class Mesh implements MeshCalls {
     const { meta } = store.identity
     if (view.ranges !== meta.ranges) return failed(rangesMismatch(view.ranges, meta.ranges))
     events.record({ type: 'view', view })
-    for (const event of changesOf(this.#seen, view)) events.record(this.names.named(event))
+    for (const event of memberEventsBetween(this.#previousView, view)) events.record(this.names.named(event))
     this.names.viewChanged(view)
-    this.#seen = view
+    this.#previousView = view
     for (const { startId, node } of view.stores)
-      store.history.past?.startNodes.learn(Buffer.from(startId, 'hex'), node)
+      store.history.runHistory?.startNodes.learn(Buffer.from(startId, 'hex'), node)
     this.forLimits.viewChanged(view)
     const { quorum, isFounder } = this.membership
-    if (this.#isOutside && this.membership.isAdmitted) {
-      this.#isOutside = false
+    if (this.#awaitsAdmission && this.membership.isAdmitted) {
+      this.#awaitsAdmission = false
       if (!isFounder) freeze.joined()
       // Clock responses carry the freeze state. Earlier responses may predate admission or come from nodes that lacked
       // the state.
-      this.clockSkews.askWhileMissing()
+      this.clockSkews.pollWhileMissing()
     }
     const { placement } = this
-    store.history.past?.owners.note(view.ranges, range => placement.owner(range)?.node)
+    store.history.runHistory?.owners.recordOwners(view.ranges, range => placement.owner(range)?.node)
     takeover.viewChanged()
     this.ranges.viewChanged(view, placement, quorum, isFounder)
     this.links.viewChanged(view)
     this.forwarder.viewChanged()
     this.#historySync?.viewChanged(view)
-    this.#forgetting?.viewChanged(view)
+    this.#autoForget?.viewChanged(view)
   }
 
   /**
    * Records a rejected handshake. If `byThem` is true, `peer` rejected this node. Otherwise, this node rejected `peer`.
    */
   refused(code: string, line: string, byThem: boolean, peer: string): void {
-    this.#meshRejection.refused(code, line, byThem, peer)
-    this.#readiness.refused(code, line, byThem)
+    this.#meshRejection.recordRejection(code, line, byThem, peer)
+    this.#readiness.recordRejection(code, line, byThem)
     if (this.#meshRejection.asMember !== undefined) this.ranges.replication?.revalidateOwnership()
   }
 
@@ -370,13 +370,13 @@ export class Mesh implements MeshCalls {
       this.capabilities.filter(routeNetworkEvents(receivers, this.#host.failed)),
     )
     await this.membership.start()
-    this.#isOutside = !this.membership.isAdmitted
+    this.#awaitsAdmission = !this.membership.isAdmitted
   }
 
-  async answer(request: MeshRequest): Promise<CallAnswers[MeshRequest['method']]> {
+  async answer(request: MeshRequest): Promise<CallResponses[MeshRequest['method']]> {
     switch (request.method) {
       case 'forget-stores': {
-        const stores = storesToForget(
+        const stores = membersToForget(
           this.membership.view.stores.map(each => this.names.named(each)),
           request.who,
         )
@@ -392,7 +392,7 @@ export class Mesh implements MeshCalls {
       case 'recover':
         return { missed: await this.ranges.recover() }
       case 'ready':
-        return this.#readiness.when(Math.min(request.waitMs, READY_MS_MAX))
+        return this.#readiness.waitUntilReady(Math.min(request.waitMs, READY_MS_MAX))
       case 'ring': {
         const { id } = request
         const asked = id === undefined ? undefined : { id, range: this.#store.rangeOf(id) }
@@ -432,7 +432,7 @@ export class Mesh implements MeshCalls {
    * Whether this store is unreplicated and another node will open it as soon as it is released
    * (docs/internals/failover.md, K5).
    */
-  get isTakenUp(): boolean {
+  get hasFailoverNode(): boolean {
     const { stores, isKeptOnce } = this.membership.view
     const isOther = (node: string): boolean => node !== this.#ports.network.self
     return isKeptOnce === true && stores.some(({ state, node }) => state === 'live' && isOther(node))
@@ -445,7 +445,7 @@ export class Mesh implements MeshCalls {
   async stop(): Promise<void> {
     this.departure.stop()
     this.#readiness.stop()
-    this.#forgetting?.stop()
+    this.#autoForget?.stop()
     this.clockSkews.stop()
     this.#historySync?.stop()
     this.forwarder.stop()
@@ -488,22 +488,22 @@ export class Mesh implements MeshCalls {
 
   status(): MeshView {
     const { membership, ranges } = this
-    const refusals = [...this.#refusals].map(([code, line]) => ({ code, line }))
+    const refusals = [...this.#rejections].map(([code, line]) => ({ code, line }))
     for (const line of this.capabilities.rejections.values()) refusals.push({ code: 'OTHER_VERSION', line })
     const wrongClock = this.#wrongClock === undefined ? [] : [{ code: WRONG_CLOCK, line: this.#wrongClock }]
-    const unheard = this.#host.freeze.waitsForWord
-      ? [{ code: UNHEARD, line: unheardText(`node ${this.names.textOf()}`) }]
+    const unknownFreezeState = this.#host.freeze.waitsForWord
+      ? [{ code: FREEZE_UNKNOWN_CODE, line: freezeUnknownText(`node ${this.names.textOf()}`) }]
       : []
     return meshView(this.#ringParts, {
       ...{ membership, ranges, readiness: this.#readiness },
       self: this.#store.identity.meta.store,
       skewOf: node => this.clockSkews.of(node),
       draining: this.departure.drain?.view ?? null,
-      refusals: [...refusals, ...this.#readiness.refusals, ...wrongClock, ...unheard],
+      refusals: [...refusals, ...this.#readiness.rejections, ...wrongClock, ...unknownFreezeState],
     })
   }
 
-  #clockJudged(wrongByMs: number | undefined): void {
+  #onClockStatusChanged(wrongByMs: number | undefined): void {
     this.ranges.stepDown(wrongByMs !== undefined)
     this.#wrongClock = wrongByMs === undefined ? undefined : wrongClockLine(this.names.textOf(), wrongByMs)
     if (this.#wrongClock !== undefined)
@@ -514,7 +514,7 @@ export class Mesh implements MeshCalls {
 type MemberEvent = Extract<RecordedEvent, { type: 'member' }>
 
 /** Returns a `member` event for each difference between two views. */
-function changesOf(before: MemberView | undefined, view: MemberView): MemberEvent[] {
+function memberEventsBetween(before: MemberView | undefined, view: MemberView): MemberEvent[] {
   const events: MemberEvent[] = []
   const known = new Map(before?.stores.map(each => [each.store, each]))
   for (const { store, node, state, addresses } of view.stores) {

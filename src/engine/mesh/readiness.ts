@@ -10,16 +10,16 @@
 
 import { shortNode } from '../../lib/text.ts'
 import { waitUntil } from '../../lib/try-again.ts'
-import type { CallAnswers } from '../../model/wire/calls.ts'
+import type { CallResponses } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { DialFailure } from '../../ports/network.ts'
 
 /** The membership state that readiness depends on. */
-export interface Belonging {
+export interface MembershipStatus {
   readonly isAdmitted: boolean
   readonly meshId: string | undefined
   readonly quorum: number
-  readonly founding: { readonly expect: number; readonly here: number } | undefined
+  readonly bootstrapProgress: { readonly expect: number; readonly here: number } | undefined
   readonly view: {
     readonly stores: ReadonlyArray<{
       readonly node: string
@@ -31,7 +31,7 @@ export interface Belonging {
 
 interface ReadinessParts {
   readonly clock: Clock
-  readonly membership: Belonging
+  readonly membership: MembershipStatus
   readonly ranges: number
   /** Whether the range has a reachable owner. */
   readonly isServed: (range: number) => boolean
@@ -51,24 +51,24 @@ interface ReadinessOptions {
   readonly isAdoptable?: boolean | undefined
 }
 
-interface NetworkRefusal {
+interface HandshakeRejection {
   readonly code: string
   readonly line: string
 }
 
-interface Told extends NetworkRefusal {
+interface RecordedRejection extends HandshakeRejection {
   readonly byThem: boolean
   readonly at: number
 }
 
-const LOOK_MS = 25
+const POLL_INTERVAL_MS = 25
 /** How long startup waits for the remaining ranges once a majority have owners. This matches the call deadline. */
-const ALL_MS = 10_000
+const ALL_RANGES_WAIT_MS = 10_000
 /** The longer wait that applies if stores fail over. A failover takes several seconds, or more on a busy machine. */
-const ADOPTED_MS = 60_000
+const FAILOVER_WAIT_MS = 60_000
 /** Limits on the dial failures that are tracked, and on the entries listed in one message. */
 const ADDRESSES_MAX = 256
-const NAMED_MAX = 10
+const LISTED_MAX = 10
 /** A mesh of two members needs only one copy, so that a failed member cannot block the other. */
 const PAIR = 2
 
@@ -78,13 +78,13 @@ export class Readiness {
   /** The last dial failure of each address. */
   readonly #failures = new Map<string, DialFailure>()
   /** The latest rejection for each direction and code. */
-  readonly #refusals = new Map<string, Told>()
+  readonly #rejections = new Map<string, RecordedRejection>()
   /** Since when this node has been rejected everywhere, in monotonic ms. */
   #rejectedSince: number | undefined
   /** When a majority of ranges first had reachable owners, in monotonic ms. */
-  #mostSince: number | undefined
+  #majorityServedSince: number | undefined
   /** Whether the startup wait for all ranges has succeeded or timed out. */
-  #hasBegun = false
+  #isStartupOver = false
   /** One controller per waiting call, because Node.js warns about a signal with many listeners. */
   readonly #waits = new Set<AbortController>()
   #isStopped = false
@@ -104,21 +104,21 @@ export class Readiness {
 
   dialFailed(address: string, why: DialFailure): void {
     if (this.#failures.size < ADDRESSES_MAX || this.#failures.has(address)) this.#failures.set(address, why)
-    if (!this.#isShutOut) this.#rejectedSince = undefined
+    if (!this.#isRejectedEverywhere) this.#rejectedSince = undefined
     else this.#rejectedSince ??= this.#parts.clock.monotonic()
   }
 
   /** Records that a peer rejected this node (`byThem`), or that this node rejected a peer. */
-  refused(code: string, line: string, byThem: boolean): void {
-    this.#refusals.set(`${byThem} ${code}`, { code, line, byThem, at: this.#parts.clock.monotonic() })
+  recordRejection(code: string, line: string, byThem: boolean): void {
+    this.#rejections.set(`${byThem} ${code}`, { code, line, byThem, at: this.#parts.clock.monotonic() })
   }
 
   /** The handshake rejections that are still recurring. */
-  get refusals(): readonly NetworkRefusal[] {
-    const since = this.#parts.clock.monotonic() - TOLD_MS
-    for (const [key, { at }] of this.#refusals) if (at < since) this.#refusals.delete(key)
+  get rejections(): readonly HandshakeRejection[] {
+    const since = this.#parts.clock.monotonic() - REJECTION_TTL_MS
+    for (const [key, { at }] of this.#rejections) if (at < since) this.#rejections.delete(key)
     const isMember = this.#parts.membership.isAdmitted && this.#parts.rejection() === undefined
-    return [...this.#refusals.values()]
+    return [...this.#rejections.values()]
       .filter(({ byThem }) => !byThem || !isMember)
       .map(({ code, line }) => ({ code, line }))
   }
@@ -128,9 +128,9 @@ export class Readiness {
   /** Why the node is not ready, or undefined if it is ready. */
   get missing(): string | undefined {
     const { membership, ranges } = this.#parts
-    const { isAdmitted, quorum, view, founding } = membership
+    const { isAdmitted, quorum, view, bootstrapProgress } = membership
     if (!isAdmitted) {
-      return `${entryText(membership, founding)}${this.#reasons(this.#options.join)}`
+      return `${notJoinedText(membership, bootstrapProgress)}${this.#reasons(this.#options.join)}`
     }
     const rejection = this.#parts.rejection()
     if (rejection !== undefined)
@@ -140,7 +140,7 @@ export class Readiness {
     const live = stores.length - away.length
     const needed = stores.length === PAIR ? 1 : quorum
     if (live < needed) {
-      const names = away.slice(0, NAMED_MAX).map(({ node }) => (this.#parts.nameOf ?? shortNode)(node))
+      const names = away.slice(0, LISTED_MAX).map(({ node }) => (this.#parts.nameOf ?? shortNode)(node))
       const addresses = away.flatMap(each => each.addresses)
       return `only ${live} of ${stores.length} nodes ${isOrAre(live)} reachable, but ${needed} ${isOrAre(needed)} required. Unreachable: ${names.join(', ')}${this.#reasons(addresses)}`
     }
@@ -156,27 +156,27 @@ export class Readiness {
   }
 
   /** Like `missing`, but includes the startup wait for all ranges. */
-  get #missingToBegin(): string | undefined {
+  get #missingAtStartup(): string | undefined {
     const { missing } = this
-    if (this.#hasBegun || missing !== undefined) return missing
+    if (this.#isStartupOver || missing !== undefined) return missing
     const { clock, ranges } = this.#parts
     const unserved = this.#unserved
-    this.#mostSince ??= clock.monotonic()
-    const patienceMs = this.#options.isAdoptable === true ? ADOPTED_MS : ALL_MS
-    this.#hasBegun = unserved === 0 || clock.monotonic() - this.#mostSince >= patienceMs
-    return this.#hasBegun ? undefined : unservedText(unserved, ranges)
+    this.#majorityServedSince ??= clock.monotonic()
+    const timeoutMs = this.#options.isAdoptable === true ? FAILOVER_WAIT_MS : ALL_RANGES_WAIT_MS
+    this.#isStartupOver = unserved === 0 || clock.monotonic() - this.#majorityServedSince >= timeoutMs
+    return this.#isStartupOver ? undefined : unservedText(unserved, ranges)
   }
 
   /** Resolves when the node is ready, when it is permanently rejected, or after `waitMs`. */
-  async when(waitMs: number): Promise<CallAnswers['ready']> {
-    const isOver = (): boolean => this.#missingToBegin === undefined || this.#isRefusedForGood
+  async waitUntilReady(waitMs: number): Promise<CallResponses['ready']> {
+    const isOver = (): boolean => this.#missingAtStartup === undefined || this.#isPermanentlyRejected
     const wait = new AbortController()
     this.#waits.add(wait)
     const forMs = this.#isStopped ? 0 : waitMs
-    await waitUntil(this.#parts.clock, isOver, { pauseMs: LOOK_MS, forMs, signal: wait.signal })
+    await waitUntil(this.#parts.clock, isOver, { pauseMs: POLL_INTERVAL_MS, forMs, signal: wait.signal })
     this.#waits.delete(wait)
-    const missing = this.#missingToBegin ?? null
-    return { ready: missing === null, missing, isShutOut: this.#isRefusedForGood }
+    const missing = this.#missingAtStartup ?? null
+    return { ready: missing === null, missing, isShutOut: this.#isPermanentlyRejected }
   }
 
   /** Ends all waits. */
@@ -186,16 +186,16 @@ export class Readiness {
   }
 
   /** Whether the live members or all join addresses reject this node. This does not resolve without an operator. */
-  get #isShutOut(): boolean {
+  get #isRejectedEverywhere(): boolean {
     const { join } = this.#options
     if (this.#parts.rejection() !== undefined) return true
     if (this.#parts.membership.meshId !== undefined || join.length === 0) return false
     return join.every(address => this.#failures.get(address) === 'rejected')
   }
 
-  get #isRefusedForGood(): boolean {
-    if (this.#rejectedSince === undefined || !this.#isShutOut) return false
-    if (this.refusals.length === 0) return false
+  get #isPermanentlyRejected(): boolean {
+    if (this.#rejectedSince === undefined || !this.#isRejectedEverywhere) return false
+    if (this.rejections.length === 0) return false
     return this.#parts.clock.monotonic() - this.#rejectedSince >= this.#options.rejectionMs
   }
 
@@ -203,29 +203,32 @@ export class Readiness {
   #reasons(addresses: readonly string[]): string {
     const texts = [...new Set(addresses)].flatMap(address => {
       const why = this.#failures.get(address)
-      return why === undefined || why === 'rejected' ? [] : [`${address}: ${FAILED[why]}`]
+      return why === undefined || why === 'rejected' ? [] : [`${address}: ${DIAL_FAILURE_TEXT[why]}`]
     })
-    const named = texts.slice(0, NAMED_MAX)
+    const named = texts.slice(0, LISTED_MAX)
     if (texts.length > named.length) named.push(`and ${texts.length - named.length} more`)
     // List each code once, because both sides usually reject each other for the same reason.
-    for (const { line } of new Map(this.refusals.map(each => [each.code, each])).values()) named.push(line)
+    for (const { line } of new Map(this.rejections.map(each => [each.code, each])).values()) named.push(line)
     if (!this.#parts.membership.isAdmitted) named.push(...this.#parts.disowned())
     return named.length === 0 ? '' : `; ${named.join('; ')}`
   }
 }
 
-const FAILED: Readonly<Record<DialFailure, string>> = {
+const DIAL_FAILURE_TEXT: Readonly<Record<DialFailure, string>> = {
   refused: 'connection refused',
   unreachable: 'host unreachable',
   timeout: 'connection timed out',
   rejected: 'the remote node rejected the connection',
 }
 
-function entryText({ meshId }: Belonging, founding: Belonging['founding']): string {
+function notJoinedText(
+  { meshId }: MembershipStatus,
+  bootstrapProgress: MembershipStatus['bootstrapProgress'],
+): string {
   if (meshId !== undefined) return 'the other nodes have not accepted this node back into the mesh'
-  if (founding === undefined)
+  if (bootstrapProgress === undefined)
     return 'this node has not joined a mesh yet (to bootstrap a new mesh, set `expect` to the number of nodes on every node)'
-  const { expect, here } = founding
+  const { expect, here } = bootstrapProgress
   return `waiting to bootstrap the mesh: ${here} of ${expect} expected nodes ${isOrAre(here)} connected`
 }
 
@@ -256,25 +259,25 @@ interface MeshRejectionParts {
   }
 }
 
-interface Refusal {
+interface PeerRejection {
   readonly line: string
   readonly at: number
 }
 
 const CODES: ReadonlySet<string> = new Set(['SECRET_DIFFERS', 'OTHER_MESH'])
 /** How long a rejection stays current. The network reports an ongoing rejection again every minute. */
-export const TOLD_MS = 150_000
+export const REJECTION_TTL_MS = 150_000
 /** Limits the tracked rejections, because they may come from any number of non-members. */
-const KEPT_MAX = 256
+const REJECTIONS_MAX = 256
 
 export class MeshRejection {
   readonly #parts: MeshRejectionParts
   readonly #connected = new Set<string>()
   /** Members that have disconnected at least once since this process started. */
-  readonly #met = new Set<string>()
+  readonly #previouslyConnected = new Set<string>()
   /** The latest rejection for each node, in either direction. */
-  readonly #refusals = new Map<string, Refusal>()
-  #last: string | undefined
+  readonly #rejections = new Map<string, PeerRejection>()
+  #lastReason: string | undefined
 
   constructor(parts: MeshRejectionParts) {
     this.#parts = parts
@@ -282,54 +285,55 @@ export class MeshRejection {
 
   connected(node: string): void {
     this.#connected.add(node)
-    this.#refusals.delete(node)
+    this.#rejections.delete(node)
   }
 
   disconnected(node: string): void {
     this.#connected.delete(node)
-    if (this.#parts.membership.view.stores.some(each => each.node === node)) this.#met.add(node)
+    if (this.#parts.membership.view.stores.some(each => each.node === node))
+      this.#previouslyConnected.add(node)
   }
 
   /** Records the latest reason for which any peer rejected this node. */
-  told(line: string): void {
-    this.#last = line
+  recordReason(line: string): void {
+    this.#lastReason = line
   }
 
   /** Records a rejected handshake between this node and `node`. */
-  refused(code: string, line: string, byThem: boolean, node: string): void {
-    if (byThem) this.told(line)
+  recordRejection(code: string, line: string, byThem: boolean, node: string): void {
+    if (byThem) this.recordReason(line)
     if (!CODES.has(code) || this.#connected.has(node)) return
-    if (this.#refusals.size < KEPT_MAX || this.#refusals.has(node))
-      this.#refusals.set(node, { line, at: this.#parts.clock.monotonic() })
+    if (this.#rejections.size < REJECTIONS_MAX || this.#rejections.has(node))
+      this.#rejections.set(node, { line, at: this.#parts.clock.monotonic() })
   }
 
   /** Why this node is excluded from the mesh, or undefined if no rejection is known. */
   get why(): string | undefined {
-    return this.#parts.membership.meshId === undefined ? this.#last : this.asMember
+    return this.#parts.membership.meshId === undefined ? this.#lastReason : this.asMember
   }
 
   /** Why the live members of this node's own mesh exclude it, or undefined if they do not. */
   get asMember(): string | undefined {
     const { clock, self, membership, unsupported } = this.#parts
-    const since = clock.monotonic() - TOLD_MS
-    for (const [node, { at }] of this.#refusals) if (at < since) this.#refusals.delete(node)
-    if (this.#refusals.size + (unsupported?.size ?? 0) === 0) return undefined
-    let more = 0
+    const since = clock.monotonic() - REJECTION_TTL_MS
+    for (const [node, { at }] of this.#rejections) if (at < since) this.#rejections.delete(node)
+    if (this.#rejections.size + (unsupported?.size ?? 0) === 0) return undefined
+    let opposingLead = 0
     let losesTie = false
     let line: string | undefined
     for (const { node } of membership.view.stores) {
-      const refusal = this.#refusals.get(node)
+      const rejection = this.#rejections.get(node)
       if (unsupported?.has(node) === true) {
-        more++
+        opposingLead++
         losesTie = true
         line = unsupported.get(node)
-      } else if (node === self || this.#connected.has(node)) more--
-      else if (refusal !== undefined) {
-        more++
-        losesTie ||= !this.#met.has(node)
-        line = refusal.line
+      } else if (node === self || this.#connected.has(node)) opposingLead--
+      else if (rejection !== undefined) {
+        opposingLead++
+        losesTie ||= !this.#previouslyConnected.has(node)
+        line = rejection.line
       }
     }
-    return more > 0 || (more === 0 && losesTie) ? line : undefined
+    return opposingLead > 0 || (opposingLead === 0 && losesTie) ? line : undefined
   }
 }

@@ -1,7 +1,7 @@
 /** Finds the replicas of a range, from the placement of the current membership view. */
 
 import type { Membership } from '../../protocols/membership/membership.ts'
-import { answersNeeded } from '../../protocols/replication/range/quorum-round.ts'
+import { responsesNeeded } from '../../protocols/replication/range/quorum-round.ts'
 import type { NodeNames } from './node-names.ts'
 import { ownershipBy } from './ownership-mode.ts'
 import { Placement } from './ranges/placement/placement.ts'
@@ -33,7 +33,7 @@ export class ReplicaLocator {
   mayLack(range: number): boolean {
     const list = this.placement.list(range)
     const live = list.filter(({ state }) => state === 'live')
-    const wanted = answersNeeded({ members: list.map(({ store }) => store), quorum: this.placement.quorum })
+    const wanted = responsesNeeded({ members: list.map(({ store }) => store), quorum: this.placement.quorum })
     return live.length < wanted || this.#ranges.replica(range)?.unsure === true
   }
 

@@ -3,8 +3,8 @@
 import type { DrainView, MeshView, RangeView, RingView } from '../../model/task/views.ts'
 import type { Membership } from '../../protocols/membership/membership.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
-import { defaultCopies } from '../../protocols/replication/acknowledgements.ts'
-import type { Placement, RingStore } from './ranges/placement/placement.ts'
+import { defaultAckLevel } from '../../protocols/replication/acknowledgements.ts'
+import type { Placement, RingMember } from './ranges/placement/placement.ts'
 import type { Ranges } from './ranges/ranges.ts'
 import type { Readiness } from './readiness.ts'
 
@@ -55,7 +55,7 @@ export function meshView(ring: RingParts, parts: MeshParts): MeshView {
       unsure,
       kept: placement.rangesOf(self).length,
       of: view.ranges,
-      ...shortages(ring),
+      ...countUnderReplicated(ring),
       copying: ranges.copying,
     },
     stores: view.stores.map(({ startId: _, ...each }) => ({
@@ -106,13 +106,13 @@ export function ringView(
 }
 
 /** Counts the under-replicated ranges. MeshView describes the two counts. */
-export function shortages(parts: RingParts): {
+export function countUnderReplicated(parts: RingParts): {
   readonly belowReplicas: number
   readonly belowQuorum: number
 } {
   const { view, placement } = parts
   const wanted = Math.min(view.replicas, view.stores.length)
-  const enough = defaultCopies(view.stores.length) === 'majority' ? placement.quorum : 1
+  const enough = defaultAckLevel(view.stores.length) === 'majority' ? placement.quorum : 1
   let [belowReplicas, belowQuorum] = [0, 0]
   for (let range = 0; range < view.ranges; range++) {
     const live = placement.list(range).filter(({ state }) => state === 'live')
@@ -141,7 +141,7 @@ function ownerOf({ known, placement }: RingParts, range: number): string | undef
   return here === undefined ? placement.owner(range)?.store : here.owner()
 }
 
-function isReady({ known }: RingParts, range: number, { store }: RingStore): boolean | null {
+function isReady({ known }: RingParts, range: number, { store }: RingMember): boolean | null {
   const here = known(range)
   return here?.list.includes(store) === true ? here.isReadyAt(store) : null
 }

@@ -1,13 +1,13 @@
 /** Looks up earlier failures and successes of this node's tasks, for alerts. */
 
 import type { Events } from '../events/events.ts'
-import { messageOf } from '../runs/attempt-log.ts'
+import { errorMessageOf } from '../runs/attempt-log.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
-import type { PastPage } from '../store/history/past-reader.ts'
+import type { HistoryScanPage } from '../store/history/past-reader.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Queries } from './queries.ts'
-import { troubledTask } from './results.ts'
+import { alertTaskOf } from './results.ts'
 
 interface AlertHistoryParts {
   readonly store: TaskStore<LiveRun>
@@ -31,11 +31,11 @@ export class AlertHistory {
    * Reports this node's most recent failed runs since `at` to the alerts, oldest first. Skips tasks that have succeeded
    * since.
    */
-  async tellFailedSince(at: number): Promise<void> {
+  async reportFailuresSince(at: number): Promise<void> {
     const { store, ownership, events } = this.#parts
-    const isOwn = (range: number): boolean => ownership().refusal(range) === undefined
+    const isOwn = (range: number): boolean => ownership().rejection(range) === undefined
     const query = { since: at, until: Number.MAX_VALUE, state: 'failed', ranges: undefined } as const
-    const { runs } = await store.readPast<Pick<PastPage, 'runs'>>(
+    const { runs } = await store.readHistory<Pick<HistoryScanPage, 'runs'>>(
       past =>
         past.page({
           ...query,
@@ -46,12 +46,12 @@ export class AlertHistory {
       { runs: [] },
     )
     const places = runs.map(({ ended: { range, taskId: id, life } }) => ({ range, id, life }))
-    const successes = (await store.history.past?.successes.of(places)) ?? []
+    const successes = (await store.history.runHistory?.successes.of(places)) ?? []
     for (const [i, { ended }] of [...runs.entries()].reverse()) {
       const { run, taskId, task } = ended
       if (task === undefined || (successes[i]?.endedAt ?? 0) > run.endedAt) continue
-      const error = messageOf(run.body) ?? ''
-      events.troubles?.failed(troubledTask(taskId, task.definition), run.attempt, error, run.endedAt)
+      const error = errorMessageOf(run.body) ?? ''
+      events.failureReader?.failed(alertTaskOf(taskId, task.definition), run.attempt, error, run.endedAt)
     }
   }
 
@@ -62,7 +62,7 @@ export class AlertHistory {
   async succeededAt(subject: string): Promise<number> {
     const { store, ownership, events } = this.#parts
     const handler = [...events.totals].find(({ name }) => name === subject)?.succeededAt ?? 0
-    if (ownership().refusal(store.rangeOf(subject)) !== undefined) return handler
+    if (ownership().rejection(store.rangeOf(subject)) !== undefined) return handler
     const { task } = await this.#queries.task(subject)
     return Math.max(handler, task?.lastSuccess?.endedAt ?? 0)
   }

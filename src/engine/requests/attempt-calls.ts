@@ -13,7 +13,7 @@ import { isRunEnd } from '../../model/task/states.ts'
 import { fenceText } from '../../model/task/versions.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { CallRequest, KnownTask, MeshCalls } from '../../model/wire/calls.ts'
-import { encodeNews } from '../../model/wire/steps.ts'
+import { encodeStepUpdate } from '../../model/wire/steps.ts'
 import type { LiveRecord } from '../runs/live-run.ts'
 import type { OwnedTask, Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
@@ -39,18 +39,18 @@ export class AttemptCalls {
   }
 
   owned(request: CallRequest<'owned'>): Promise<boolean> {
-    return request.fence === undefined ? this.#isNewest(request) : this.#isHeld(request)
+    return request.fence === undefined ? this.#isNewest(request) : this.#isStrictAttemptCurrent(request)
   }
 
   /**
    * Checks an attempt of a strict run. The record is read after Raft confirms ownership, so it includes all earlier
    * changes.
    */
-  async #isHeld({ id, attempt, fence }: CallRequest<'owned'>): Promise<boolean> {
+  async #isStrictAttemptCurrent({ id, attempt, fence }: CallRequest<'owned'>): Promise<boolean> {
     const { store, ownership, load } = this.#parts
     const task: OwnedTask = { range: store.rangeOf(idOf(id)), definition: { policy: STRICT } }
-    const acts = await new Promise<boolean>(resolve => ownership().confirm(task, resolve))
-    if (!acts) throw ownership().refusalOf(task) ?? notReplicatedYet(id)
+    const isOwner = await new Promise<boolean>(resolve => ownership().confirm(task, resolve))
+    if (!isOwner) throw ownership().rejectionOf(task) ?? notReplicatedYet(id)
     const instant = parseRunId(id)?.instant
     const record = await load(id)
     const run = record?.runs.find(each => each.instant === instant)
@@ -66,7 +66,7 @@ export class AttemptCalls {
     const all = [await known(idOf(id)), ...(others?.answers ?? [])]
     const runs = all.flatMap(each => each.runs).filter(run => run.id === id)
     const isRunning = runs.some(run => run.state === 'running' && run.attempt <= attempt)
-    if (!runs.some(run => isAfter(run, attempt))) return isRunning
+    if (!runs.some(run => supersedesAttempt(run, attempt))) return isRunning
     // Retry until the replicas agree. A lagging replica would otherwise accept the aborted attempt's outcome as the
     // run's result.
     if (isRunning) throw notReplicatedYet(id)
@@ -77,8 +77,10 @@ export class AttemptCalls {
   async news({ id, known }: CallRequest<'news'>): Promise<string | null> {
     const instant = parseRunId(id)?.instant
     const steps = (await this.#parts.load(id))?.runs.find(each => each.instant === instant)?.steps
-    if (steps === undefined || steps.cameCount <= known) return null
-    return Buffer.from(encodeNews({ committed: 0, entries: [...steps.came()] })).toString('base64')
+    if (steps === undefined || steps.incomingCount <= known) return null
+    return Buffer.from(encodeStepUpdate({ committed: 0, entries: [...steps.incomingEntries()] })).toString(
+      'base64',
+    )
   }
 }
 
@@ -88,7 +90,7 @@ const STRICT = { guarantee: 'exactly-once' } as const
  * Whether the run has moved past this attempt. A failure of an earlier attempt does not count, because the run may have
  * been retried manually.
  */
-function isAfter(run: RunView, attempt: number): boolean {
+function supersedesAttempt(run: RunView, attempt: number): boolean {
   if (run.attempt > attempt) return true
   if (run.state === 'retrying' || run.state === 'failed') return run.attempt === attempt
   return isRunEnd(run.state)

@@ -13,18 +13,18 @@
 import { CarillonError } from '../../errors.ts'
 import { ByteReader, ByteWriter, utf8Of } from '../../lib/bytes.ts'
 import { Definition, writeDefinition } from '../../model/task/definition.ts'
-import { BACKFILLED_ID_MAX, backfillIdsOf, callerOf } from '../../model/task/derived-ids.ts'
+import { BACKFILLED_ID_MAX, backfillIdsOf, callerIdOfRun } from '../../model/task/derived-ids.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import { policyText } from '../../model/task/policy.ts'
 import { withTenant } from '../../model/task/policy-text.ts'
 import { TaskRecord } from '../../model/task/record.ts'
-import type { Exceptions } from '../../model/task/schedule/calendars/exceptions.ts'
+import type { ScheduleExceptions } from '../../model/task/schedule/calendars/exceptions.ts'
 import { endOfDay, isDateOnly, readPastInstant } from '../../model/task/schedule/instant.ts'
 import { Jitter } from '../../model/task/schedule/jitter.ts'
 import { type Recurrence, type RecurringSchedule, zoneNameOf } from '../../model/task/schedule/schedule.ts'
 import { DAY_MS } from '../../model/task/schedule/zone.ts'
 import { type BackfillView, backfillTagOf } from '../../model/task/views.ts'
-import { awaitedOf } from '../../model/task/when.ts'
+import { dependencyIdsOf } from '../../model/task/when.ts'
 import type { CallRequest, MeshCalls } from '../../model/wire/calls.ts'
 import type { Events } from '../events/events.ts'
 import type { CommitLog } from '../runs/commit-log.ts'
@@ -53,7 +53,7 @@ interface BackfillParts {
 }
 
 type Request = CallRequest<'backfill'>
-type Instant = BackfillView['instants'][number]
+type BackfillOccurrence = BackfillView['instants'][number]
 type LeftOut = NonNullable<BackfillView['leftOut']>
 
 /** A period that includes both bounds. */
@@ -62,57 +62,57 @@ interface Span {
   readonly last: number
 }
 
-const INSTANTS_MAX = 10_000
+const OCCURRENCES_MAX = 10_000
 const LEFT_OUT_MAX = 100
 /** The maximum total size of the payload copies. */
 const BYTES_MAX = 64 * 1024 * 1024
 /** The number of tasks created per turn. A larger batch blocks the engine for longer. */
 const BATCH = 250
 /** How long a backfilled occurrence is deduplicated. */
-const REMEMBERED_MS = 366 * DAY_MS
+const DEDUPLICATION_MS = 366 * DAY_MS
 const TAGS_MAX = 20
 
 export async function backfill(parts: BackfillParts, request: Request, round: Round): Promise<BackfillView> {
   const { id, key, concurrency } = request
-  const task = await taskOf(parts, request, round)
+  const task = await loadDefinition(parts, request, round)
   if (hasCalendars(task)) await parts.lifecycle.exceptions.calendars.refresh()
   const exceptions = exceptionsOf(parts, task)
   const own = parts.lifecycle.occurrences.recurrence({ definition: task }) as Recurrence
   const jitter = new Jitter(task, exceptions)
   const span = spanOf(parts, task, request, jitter, exceptions?.unskipped() ?? own)
-  const instants = instantsOf(exceptions?.recurrence() ?? own, span, task)
-  const leftOut = exceptions === undefined ? [] : leftOutOf(exceptions, own, span)
-  const all: Instant[] = []
+  const instants = listOccurrences(exceptions?.recurrence() ?? own, span, task)
+  const leftOut = exceptions === undefined ? [] : listExcluded(exceptions, own, span)
+  const all: BackfillOccurrence[] = []
   for (let from = 0; from < instants.length; from += BATCH) {
     const batch = instants
       .slice(from, from + BATCH)
       .map(at => ({ at, ids: backfillIdsOf(id, key, jitter.nominalOf(at), at) }))
-    all.push(...(await makeAll(parts, task, batch, request, round)))
+    all.push(...(await createBatch(parts, task, batch, request, round)))
   }
   return { task: id, concurrency, instants: all, ...(leftOut.length > 0 && { leftOut }) }
 }
 
 /** Throws NOT_FOUND, or INVALID if the task cannot be backfilled. */
-async function taskOf(parts: BackfillParts, { id }: Request, round: Round): Promise<Definition> {
+async function loadDefinition(parts: BackfillParts, { id }: Request, round: Round): Promise<Definition> {
   const { store, ownership, mesh } = parts
   const range = store.rangeOf(id)
   const [record] = await store.load([id])
   if (record !== undefined) store.release(record)
-  const isUnknown = record === undefined && ownership().refusal(range) === undefined
+  const isUnknown = record === undefined && ownership().rejection(range) === undefined
   const known = isUnknown ? await mesh()?.others.known(id) : undefined
   const isElsewhere = known !== undefined && isOpenRemotely(known)
-  const refusal = round.change(range, isElsewhere ? notReplicatedYet(id) : ownership().refusal(range))
+  const refusal = round.checkChange(range, isElsewhere ? notReplicatedYet(id) : ownership().rejection(range))
   if (refusal !== undefined) throw refusal
   if (record === undefined) throw notFound(id)
-  const why = whyNot(record.definition)
+  const why = whyNotBackfillable(record.definition)
   if (why === undefined) return record.definition
   throw new CarillonError('INVALID', `Cannot backfill task "${id}": ${why}.`, { field: 'id' })
 }
 
-function whyNot({ id, schedule }: Definition): string | undefined {
+function whyNotBackfillable({ id, schedule }: Definition): string | undefined {
   const instead = 'Use `carillon trigger` to run it now'
   if (schedule.kind === 'at') return `the task is not recurring. ${instead}`
-  if (awaitedOf(schedule) !== undefined)
+  if (dependencyIdsOf(schedule) !== undefined)
     return `the task is triggered by its dependencies and has no schedule. ${instead}`
   if (schedule.kind === 'every' && schedule.from === 'completion')
     return `its interval is measured from the end of each run. ${instead}`
@@ -120,7 +120,7 @@ function whyNot({ id, schedule }: Definition): string | undefined {
 }
 
 /** Returns undefined if the schedule has no exceptions. Throws CONFLICT if a calendar is missing. */
-function exceptionsOf({ lifecycle }: BackfillParts, task: Definition): Exceptions | undefined {
+function exceptionsOf({ lifecycle }: BackfillParts, task: Definition): ScheduleExceptions | undefined {
   if (!task.hasExtendedSchedule) return undefined
   const exceptions = lifecycle.exceptions.of(task)
   if (exceptions !== undefined) return exceptions
@@ -158,27 +158,27 @@ function spanOf(
 }
 
 /** Lists the occurrences in the period, oldest first. Throws TOO_MANY. */
-function instantsOf(recurrence: Recurrence, { since, last }: Span, { payload }: Definition): number[] {
-  const most = Math.min(INSTANTS_MAX, Math.floor(BYTES_MAX / payload.length))
+function listOccurrences(recurrence: Recurrence, { since, last }: Span, { payload }: Definition): number[] {
+  const limit = Math.min(OCCURRENCES_MAX, Math.floor(BYTES_MAX / payload.length))
   const instants: number[] = []
   for (let at = recurrence.next(since - 1); at !== undefined && at <= last; at = recurrence.next(at)) {
-    if (instants.length < most) instants.push(at)
+    if (instants.length < limit) instants.push(at)
     else
       throw new CarillonError(
         'TOO_MANY',
-        `A backfill of this task is limited to ${most} occurrences. End this backfill at ${new Date(instants.at(-1) ?? at).toISOString()}, then start another for the rest.`,
+        `A backfill of this task is limited to ${limit} occurrences. End this backfill at ${new Date(instants.at(-1) ?? at).toISOString()}, then start another for the rest.`,
       )
   }
   return instants
 }
 
 /** Lists the excluded occurrences. Of consecutive occurrences with the same reason, only the first is listed. */
-function leftOutOf(exceptions: Exceptions, own: Recurrence, { since, last }: Span): LeftOut {
+function listExcluded(exceptions: ScheduleExceptions, own: Recurrence, { since, last }: Span): LeftOut {
   const found: Array<LeftOut[number]> = []
   let before: string | undefined
   let at = own.next(since - 1)
-  for (let n = 0; at !== undefined && at <= last && n < INSTANTS_MAX; n++, at = own.next(at)) {
-    const why = exceptions.against(at)?.text
+  for (let n = 0; at !== undefined && at <= last && n < OCCURRENCES_MAX; n++, at = own.next(at)) {
+    const why = exceptions.exclusionAt(at)?.text
     if (why !== undefined && why !== before && found.push({ at, why }) === LEFT_OUT_MAX) break
     before = why
   }
@@ -186,13 +186,13 @@ function leftOutOf(exceptions: Exceptions, own: Recurrence, { since, last }: Spa
 }
 
 /** Creates the missing tasks of a batch. Resolves when both the new and the existing tasks are committed. */
-async function makeAll(
+async function createBatch(
   parts: BackfillParts,
   task: Definition,
   batch: ReadonlyArray<{ readonly at: number; readonly ids: readonly string[] }>,
   request: Request,
   round: Round,
-): Promise<Instant[]> {
+): Promise<BackfillOccurrence[]> {
   const { store, ownership, commitLog } = parts
   const range = store.rangeOf(task.id)
   const allIds = [...new Set(batch.flatMap(({ ids }) => ids))]
@@ -202,7 +202,7 @@ async function makeAll(
     return record === 'absent' ? undefined : record
   }
   const records = allIds.map(recordOf)
-  const found = batch.map(({ at, ids }): Instant => {
+  const found = batch.map(({ at, ids }): BackfillOccurrence => {
     // The due time of one occurrence can be the nominal time of another, so the older id counts only with a matching time.
     const record = ids
       .map(recordOf)
@@ -218,41 +218,47 @@ async function makeAll(
     store.release(record)
   }
   if (request.dryRun === true) return found
-  const refusal = round.change(
+  const refusal = round.checkChange(
     range,
-    ownership().refusalOf(owned) ?? parts.refusal() ?? ownership().quorumRefusal(),
+    ownership().rejectionOf(owned) ?? parts.refusal() ?? ownership().quorumRejection(),
   )
   if (refusal !== undefined) throw refusal
-  for (const instant of found) if (instant.state === 'new') position.add(make(parts, task, instant, request))
+  for (const instant of found)
+    if (instant.state === 'new') position.add(createTask(parts, task, instant, request))
   return new Promise((resolve, reject) => {
     commitLog().committed(position, error => (error === undefined ? resolve(found) : reject(error)))
     parts.requestTurnEnd()
   })
 }
 
-function make(parts: BackfillParts, task: Definition, { id, at }: Instant, request: Request): LiveRecord {
+function createTask(
+  parts: BackfillParts,
+  task: Definition,
+  { id, at }: BackfillOccurrence,
+  request: Request,
+): LiveRecord {
   const { store, lifecycle, hlc, now } = parts
-  const lifeBefore = store.lastLifeOf(id)
-  const life = (lifeBefore ?? 0) + 1
+  const previousGeneration = store.lastGenerationOf(id)
+  const life = (previousGeneration ?? 0) + 1
   const out = new ByteWriter(1024 + task.payload.length)
   writeDefinition(
     out,
     {
-      ...{ id, isGenerated: false, ifAbsent: true, keyTtlMs: REMEMBERED_MS, name: task.name },
+      ...{ id, isGenerated: false, ifAbsent: true, keyTtlMs: DEDUPLICATION_MS, name: task.name },
       ...{ madeAt: Math.floor(now()), schedule: { kind: 'at', at }, policyText: policyOf(task, request) },
       payload: task.hasPayload ? utf8Of(task.payload) : undefined,
     },
-    callerOf(`${id} ${life}`),
+    callerIdOfRun(`${id} ${life}`),
     1,
   )
   const bytes = out.take()
   const definition = new Definition(new ByteReader(bytes), bytes.length)
   const range = store.rangeOf(id)
-  const record = new TaskRecord<LiveRun>(id, range, life, lifeBefore === undefined, definition)
+  const record = new TaskRecord<LiveRun>(id, range, life, previousGeneration === undefined, definition)
   record.hlc = hlc()
   record.actor = store.actorOf(record)
   store.created(record)
-  if (lifeBefore !== undefined) store.forgetEnd(record)
+  if (previousGeneration !== undefined) store.removeResult(record)
   lifecycle.reporter.taskCreated(record)
   lifecycle.settle(record)
   return record

@@ -18,14 +18,14 @@ import { CarillonError, isCarillonError } from '../../errors.ts'
 import { sleep } from '../../lib/try-again.ts'
 import { nodesText } from '../../model/task/freeze.ts'
 import type { BackupCut, BackupPage, BackupStep, NodeSnapshot } from '../../model/wire/backup.ts'
-import type { CallAnswers, CallRequest } from '../../model/wire/calls.ts'
+import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import { snapshotLost } from '../store/snapshots.ts'
 import { BackupParticipant, type BackupParts, DRAIN_MS } from './backup-participant.ts'
 
 /** How long a failed snapshot is retried. Together with DRAIN_MS, this stays below a client's call deadline. */
 const RETRY_FOR_MS = 3000
 const RETRY_PAUSE_MS = 250
-const ANSWER_MS = DRAIN_MS + 2000
+const RESPONSE_TIMEOUT_MS = DRAIN_MS + 2000
 const STANDALONE = 'standalone'
 
 export class BackupCoordinator {
@@ -46,7 +46,7 @@ export class BackupCoordinator {
     for (;;) {
       const id = `${meta.store}-${meta.boot}-${++this.#attempts}`
       try {
-        return await this.#cut(id)
+        return await this.#takeSnapshots(id)
       } catch (error) {
         void this.close(id)
         if (!isCarillonError(error, 'NOT_OWNER') || clock.monotonic() >= until) throw error
@@ -60,7 +60,7 @@ export class BackupCoordinator {
   read(request: CallRequest<'backup-read'>): Promise<BackupPage> {
     return request.node === this.#self
       ? this.participant.read(request.backup, request)
-      : this.#ask<'backup-read'>(request.node, request)
+      : this.#callNode<'backup-read'>(request.node, request)
   }
 
   /** An unreachable node discards its snapshot when the snapshot expires. */
@@ -69,7 +69,7 @@ export class BackupCoordinator {
     return {}
   }
 
-  async #cut(id: string): Promise<BackupCut> {
+  async #takeSnapshots(id: string): Promise<BackupCut> {
     const nodes = this.#nodes
     const outdated = nodes.filter(node => this.#parts.mesh()?.capabilities.lacks(node, 'backup-snapshot'))
     if (outdated.length > 0)
@@ -92,21 +92,21 @@ export class BackupCoordinator {
     return { id, snapshots }
   }
 
-  #step(node: string, backup: string, step: BackupStep): Promise<CallAnswers['backup-step']> {
+  #step(node: string, backup: string, step: BackupStep): Promise<CallResponses['backup-step']> {
     return node === this.#self
       ? this.participant.step(backup, step)
-      : this.#ask<'backup-step'>(node, { method: 'backup-step', backup, step })
+      : this.#callNode<'backup-step'>(node, { method: 'backup-step', backup, step })
   }
 
-  async #ask<M extends 'backup-step' | 'backup-read'>(
+  async #callNode<M extends 'backup-step' | 'backup-read'>(
     node: string,
     request: CallRequest<M>,
-  ): Promise<CallAnswers[M]> {
+  ): Promise<CallResponses[M]> {
     const others = this.#parts.mesh()?.others
     if (others === undefined)
       throw new CarillonError('NOT_FOUND', `Cannot back up node ${node}, because this node is standalone.`)
     try {
-      return (await others.ask(node, request as CallRequest, ANSWER_MS)) as CallAnswers[M]
+      return (await others.ask(node, request as CallRequest, RESPONSE_TIMEOUT_MS)) as CallResponses[M]
     } catch (error) {
       if (isCarillonError(error, 'NOT_OWNER') || isCarillonError(error, 'INVALID')) throw error
       // Passing on another node's STORE_FAILED would stop this engine.

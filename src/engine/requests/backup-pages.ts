@@ -9,11 +9,11 @@ import {
   isInquiry,
   isNotice,
   isSweep,
-  targetOf,
+  noticeTargetOf,
 } from '../../model/task/notices.ts'
 import { TaskRecord } from '../../model/task/record.ts'
 import { isStaged, type StagedItem, stagedBytes, stagedItems } from '../../model/task/staged.ts'
-import { isPiece } from '../../model/task/steps/pieces.ts'
+import { isChunkTask } from '../../model/task/steps/pieces.ts'
 import { START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { isWhen } from '../../model/task/when.ts'
@@ -23,12 +23,19 @@ import type { Clock } from '../../ports/clock.ts'
 import type { TaskExceptions } from '../runs/exceptions.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { taskView } from '../runs/views.ts'
-import { isMark, markIn } from '../runs/when/marks.ts'
-import { classOf, encodePast, isFailure, pastCopy, placeKey, placeOfPast } from '../store/history/past-run.ts'
+import { decodeMarker, isMarker } from '../runs/when/marks.ts'
+import {
+  classOf,
+  copyForHistory,
+  encodeHistoryRun,
+  encodePosition,
+  historyPositionOf,
+  isFailure,
+} from '../store/history/past-run.ts'
 import type { Snapshot } from '../store/snapshots.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { HistoryQueries } from './history.ts'
-import { cursorOf, LAST_ID, placeOf, withNextRuns } from './queries.ts'
+import { cursorOf, LAST_ID, parseTaskCursor, withNextRuns } from './queries.ts'
 import { bytesOf, listedView } from './task-lists.ts'
 
 export interface PageParts {
@@ -53,10 +60,10 @@ export async function readBackupPage(
   if (piece !== undefined) {
     const record = await snapshot.get(store.rangeOf(piece), piece)
     const tasks =
-      record !== undefined && isPiece(record.definition) ? [{ view: taskView(record, undefined) }] : []
+      record !== undefined && isChunkTask(record.definition) ? [{ view: taskView(record, undefined) }] : []
     return { tasks, notices: [], completions: [], lastRuns: [], after: null }
   }
-  const from = after === undefined ? { range: 0, id: '' } : placeOf(after)
+  const from = after === undefined ? { range: 0, id: '' } : parseTaskCursor(after)
   snapshot.releaseBelow(from.range)
   const until = clock.monotonic() + PAGE.ms
   const records: LiveRecord[] = []
@@ -78,7 +85,7 @@ async function pageOf(
   records: readonly LiveRecord[],
   after: string | null,
 ): Promise<BackupPage> {
-  const visible = records.filter(({ id, definition }) => !isHidden(id) && !isPiece(definition))
+  const visible = records.filter(({ id, definition }) => !isHidden(id) && !isChunkTask(definition))
   const tasks = visible.filter(({ definition }) => !isNotice(definition))
   const listed = await withNextRuns(
     parts.exceptions,
@@ -95,10 +102,10 @@ async function pageOf(
       .filter(
         ({ definition }) => isNotice(definition) && !isInheritance(definition) && !isInquiry(definition),
       )
-      .map(record => ({ to: targetOf(record.id), notice: noticeOf(record) })),
+      .map(record => ({ to: noticeTargetOf(record.id), notice: noticeOf(record) })),
     completions: records
-      .filter(({ definition }) => isMark(definition))
-      .map(markIn)
+      .filter(({ definition }) => isMarker(definition))
+      .map(decodeMarker)
       .filter(({ kind }) => kind === 'completed')
       .map(({ to, from, at, stamp: [life] }) => ({ to, from, at, life })),
     lastRuns: (await Promise.all(tasks.map(record => missingLastRun(parts, record)))).flat(),
@@ -153,14 +160,14 @@ async function missingLastRun(
   const { id, definition, kept, fired, lastAt } = record
   const instant = kept.at(-1)
   if (instant === undefined || definition.policy.keep !== undefined) return []
-  if ((await history.pastOf(id, 1, instant)).length > 0) return []
+  if ((await history.entriesOf(id, 1, instant)).length > 0) return []
   return (await store.endedAt([{ id, instant }])).map(last => {
-    const run = pastCopy(last.run)
+    const run = copyForHistory(last.run)
     const ended = { ...last, run, recurring: false, task: { definition, fired, lastAt, earlier: [] } }
-    const value = encodePast({ ended, start: new Uint8Array(START_PREFIX_BYTES) })
+    const value = encodeHistoryRun({ ended, start: new Uint8Array(START_PREFIX_BYTES) })
     return [
       classOf(LAST_RUN_KEEP_MS, isFailure(run.state)),
-      toBase64(placeKey(placeOfPast(ended))),
+      toBase64(encodePosition(historyPositionOf(ended))),
       toBase64(value),
       '',
     ]

@@ -3,7 +3,7 @@
 import { waitUntil } from '../../lib/try-again.ts'
 import { isStaged, stagedItems } from '../../model/task/staged.ts'
 import type { BackupPage, BackupRead, BackupStep, NodeSnapshot } from '../../model/wire/backup.ts'
-import type { CallAnswers, MeshCalls } from '../../model/wire/calls.ts'
+import type { CallResponses, MeshCalls } from '../../model/wire/calls.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { Events } from '../events/events.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
@@ -62,7 +62,7 @@ export class BackupParticipant {
     })
   }
 
-  async step(backup: string, step: BackupStep): Promise<CallAnswers['backup-step']> {
+  async step(backup: string, step: BackupStep): Promise<CallResponses['backup-step']> {
     if (step === 'snapshot') return { snapshot: this.#takeSnapshot(backup) }
     if (step === 'hold') await this.#beginHold(backup)
     else if (step === 'release') this.#intactHold(backup).end()

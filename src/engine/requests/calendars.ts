@@ -10,8 +10,8 @@ import {
   type Calendar,
   type CalendarsByName,
   type CalendarView,
+  calendarTimesOf,
   calendarView,
-  timesOf,
 } from '../../model/task/schedule/calendars/calendar.ts'
 import { checkCalendars } from '../../model/task/schedule/calendars/names.ts'
 import { recurrenceOf } from '../../model/task/schedule/recurrence.ts'
@@ -31,7 +31,7 @@ interface CalendarParts {
 const MISSING_MS = 60_000
 const MISSING_MAX = 100
 
-export class KnownCalendars implements NodeCalendars {
+export class CalendarCache implements NodeCalendars {
   readonly #parts: CalendarParts
   #calendars: CalendarsByName | undefined
   #views: readonly CalendarView[] | undefined
@@ -46,7 +46,7 @@ export class KnownCalendars implements NodeCalendars {
   known(): CalendarsByName | undefined {
     if (!this.#isWatched) {
       this.#isWatched = true
-      this.#parts.settings().watch('calendars', entries => this.#heard(entries))
+      this.#parts.settings().watch('calendars', entries => this.#onUpdate(entries))
     }
     return this.#calendars
   }
@@ -82,8 +82,8 @@ export class KnownCalendars implements NodeCalendars {
     return [...this.#missing].flatMap(([name, { task, at }]) => (at > since ? [{ name, task }] : []))
   }
 
-  #heard(entries: ReadonlyMap<string, SettingEntry>): void {
-    this.#calendars = readableOf(entries)
+  #onUpdate(entries: ReadonlyMap<string, SettingEntry>): void {
+    this.#calendars = usableCalendars(entries)
     this.#views = undefined
     this.#missing.clear()
     for (const act of this.#waiting.splice(0)) this.#parts.clock.defer(act)
@@ -91,11 +91,11 @@ export class KnownCalendars implements NodeCalendars {
 }
 
 /** Omits calendars that cannot be used, because a later version wrote them or this Node.js lacks their time zone. */
-function readableOf(entries: ReadonlyMap<string, SettingEntry>): CalendarsByName {
+function usableCalendars(entries: ReadonlyMap<string, SettingEntry>): CalendarsByName {
   const calendars = new Map<string, Calendar>()
   for (const [name, { value }] of entries) {
     try {
-      checkZone(timesOf(value as Calendar).tz ?? 'UTC')
+      checkZone(calendarTimesOf(value as Calendar).tz ?? 'UTC')
       calendars.set(name, value as Calendar)
     } catch {}
   }
@@ -118,9 +118,14 @@ export function checkNewSchedule(exceptions: TaskExceptions, definition: Definit
   const since = Math.floor(definition.madeAt)
   // A schedule that has no future occurrences even without calendars is reported elsewhere.
   if (recurrenceOf(schedule, definition.id).next(since) === undefined) return
-  const made = exceptions.of(definition)
+  const taskExceptions = exceptions.of(definition)
   const isFromEnd = schedule.kind === 'every' && schedule.from === 'completion'
-  if (isFromEnd ? Number.isFinite(made?.opensAt(since)) : made?.recurrence().next(since) !== undefined) return
+  if (
+    isFromEnd
+      ? Number.isFinite(taskExceptions?.opensAt(since))
+      : taskExceptions?.recurrence().next(since) !== undefined
+  )
+    return
   const field = schedule.only === undefined ? 'except' : 'only'
   const hint =
     schedule.otherwise === undefined && !isFromEnd

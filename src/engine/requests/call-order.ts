@@ -5,39 +5,40 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 
-type OfTask = { readonly id: string }
+type TaskRef = { readonly id: string }
 
 export class TaskOrder {
   /** The latest pending change, by task ID. */
-  readonly #last = new Map<string, Promise<unknown>>()
+  readonly #lastChangeByTask = new Map<string, Promise<unknown>>()
 
   /** Executes a change after the pending changes to the same tasks, or synchronously if there are none. */
-  change<T>(tasks: readonly OfTask[], carryOut: () => T | Promise<T>): T | Promise<T> {
-    const result = this.after(tasks, carryOut)
+  change<T>(tasks: readonly TaskRef[], execute: () => T | Promise<T>): T | Promise<T> {
+    const result = this.after(tasks, execute)
     if (!(result instanceof Promise)) return result
-    const over = (): void => {
-      for (const { id } of tasks) if (this.#last.get(id) === result) this.#last.delete(id)
+    const cleanUp = (): void => {
+      for (const { id } of tasks)
+        if (this.#lastChangeByTask.get(id) === result) this.#lastChangeByTask.delete(id)
     }
-    for (const { id } of tasks) this.#last.set(id, result)
-    result.then(over, over)
+    for (const { id } of tasks) this.#lastChangeByTask.set(id, result)
+    result.then(cleanUp, cleanUp)
     return result
   }
 
   /** Whether any of the tasks has a pending change. */
-  holds(tasks: readonly OfTask[]): boolean {
-    return this.#last.size > 0 && tasks.some(({ id }) => this.#last.has(id))
+  hasPendingChange(tasks: readonly TaskRef[]): boolean {
+    return this.#lastChangeByTask.size > 0 && tasks.some(({ id }) => this.#lastChangeByTask.has(id))
   }
 
   /** Runs `action` after the pending changes to the tasks, without blocking later calls. */
-  after<T>(tasks: readonly OfTask[], look: () => T | Promise<T>): T | Promise<T> {
-    if (this.#last.size === 0) return look()
+  after<T>(tasks: readonly TaskRef[], action: () => T | Promise<T>): T | Promise<T> {
+    if (this.#lastChangeByTask.size === 0) return action()
     const before = new Set<Promise<unknown>>()
     for (const { id } of tasks) {
-      const last = this.#last.get(id)
+      const last = this.#lastChangeByTask.get(id)
       if (last !== undefined) before.add(last)
     }
     // Errors of earlier changes are reported to their own callers.
-    return before.size === 0 ? look() : Promise.allSettled(before).then(look)
+    return before.size === 0 ? action() : Promise.allSettled(before).then(action)
   }
 }
 
@@ -55,17 +56,17 @@ export class TaskOrder {
 // per range and session. The cost is an occasional retry of an unrelated task in the same range.
 
 /** Whether the forwarder resends a call after this rejection, to the same node or another. */
-export function isSentAgain(refusal: unknown): boolean {
-  return isCarillonError(refusal, 'NOT_OWNER') || isCarillonError(refusal, 'CLOSED')
+export function isRetryableRejection(rejection: unknown): boolean {
+  return isCarillonError(rejection, 'NOT_OWNER') || isCarillonError(rejection, 'CLOSED')
 }
 
 /** Tracks the rejected rounds of one session. */
-export class RefusalEpochs {
+export class RejectedRounds {
   /** For each range, the latest round in which a change was rejected. */
-  readonly #refused = new Map<number, number>()
+  readonly #rejectedRounds = new Map<number, number>()
 
   at(number: number): Round {
-    return new NumberedRound(this.#refused, number)
+    return new NumberedRound(this.#rejectedRounds, number)
   }
 }
 
@@ -75,35 +76,41 @@ export interface Round {
    * Returns the error for a change, or undefined if it may execute. `rejection` is the node's own reason to reject it,
    * and ends the round if it is retryable.
    */
-  change(range: number, refusal: CarillonError | undefined): CarillonError | undefined
+  checkChange(range: number, rejection: CarillonError | undefined): CarillonError | undefined
   /** Returns the error for a query, or undefined if it may execute. A query must not overtake a rejected change. */
-  question(range: number, refusal: CarillonError | undefined): CarillonError | undefined
+  checkQuery(range: number, rejection: CarillonError | undefined): CarillonError | undefined
 }
 
 /** For sessions that do not use rounds. It passes rejections through unchanged. */
-export const NO_ROUND: Round = { change: (_, refusal) => refusal, question: (_, refusal) => refusal }
+export const NO_ROUND: Round = {
+  checkChange: (_, rejection) => rejection,
+  checkQuery: (_, rejection) => rejection,
+}
 
 class NumberedRound implements Round {
-  readonly #refused: Map<number, number>
+  readonly #rejectedRounds: Map<number, number>
   readonly #number: number
 
-  constructor(refused: Map<number, number>, number: number) {
-    this.#refused = refused
+  constructor(rejectedRounds: Map<number, number>, number: number) {
+    this.#rejectedRounds = rejectedRounds
     this.#number = number
   }
 
-  change(range: number, refusal: CarillonError | undefined): CarillonError | undefined {
-    if (refusal === undefined) return this.question(range, undefined)
-    if (isSentAgain(refusal) && !this.#isOver(range)) this.#refused.set(range, this.#number)
-    return refusal
+  checkChange(range: number, rejection: CarillonError | undefined): CarillonError | undefined {
+    if (rejection === undefined) return this.checkQuery(range, undefined)
+    if (isRetryableRejection(rejection) && !this.#isOver(range)) this.#rejectedRounds.set(range, this.#number)
+    return rejection
   }
 
-  question(range: number, refusal: CarillonError | undefined): CarillonError | undefined {
-    return refusal ?? (this.#isOver(range) ? OUT_OF_ORDER : undefined)
+  checkQuery(range: number, rejection: CarillonError | undefined): CarillonError | undefined {
+    return rejection ?? (this.#isOver(range) ? OUT_OF_ORDER : undefined)
   }
 
   #isOver(range: number): boolean {
-    return this.#refused.size > 0 && this.#number <= (this.#refused.get(range) ?? Number.NEGATIVE_INFINITY)
+    return (
+      this.#rejectedRounds.size > 0 &&
+      this.#number <= (this.#rejectedRounds.get(range) ?? Number.NEGATIVE_INFINITY)
+    )
   }
 }
 

@@ -6,20 +6,20 @@
 import { CarillonError } from '../../errors.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import {
-  type CallAnswers,
   type CallRequest,
+  type CallResponses,
   callOf,
+  decodeRangeSet,
   type FreezeCalls,
-  isAboutTask,
+  isTaskRequest,
   type MeshRequest,
   type Method,
-  rangesFrom,
   type TasksRequest,
 } from '../../model/wire/calls.ts'
 import { CAPABILITIES } from '../../model/wire/capabilities.ts'
 import type { PermitsRequest, PermitsResponse } from '../../model/wire/limits.ts'
 import type { SettingName } from '../../model/wire/settings.ts'
-import type { Watching } from '../events/mesh-events.ts'
+import type { EventFeed } from '../events/mesh-events.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { AlertHistory } from './alert-history.ts'
 import { AttemptCalls } from './attempt-calls.ts'
@@ -30,11 +30,11 @@ import { type Command, idOf } from './change-tasks.ts'
 import { Commands, type CommandsParts, isCommand } from './commands.ts'
 import { Explainer } from './explain/explainer.ts'
 import { type OtherTasks, waitReasons } from './explain/when.ts'
-import { Hanging } from './hanging.ts'
-import { answerExchange, HistoryQueries, NotedRuns } from './history.ts'
+import { HangingRunFinder } from './hanging.ts'
+import { AttemptHistory, HistoryQueries, handleHistorySync } from './history.ts'
 import { HistoryBackup } from './history-backup.ts'
 import { mergedStatus } from './merged-answers.ts'
-import { LogBook, Queries } from './queries.ts'
+import { Queries, RecentLogs } from './queries.ts'
 import { type Responder, ResultCalls } from './results.ts'
 import { SettingRecords } from './setting-owner.ts'
 import type { Settings } from './settings.ts'
@@ -63,7 +63,7 @@ export interface CallsParts extends CommandsParts {
   readonly otherTasks: OtherTasks
   readonly settingChanged: (name: SettingName) => void
   readonly watchSetting: Settings['when']
-  readonly watch: Watching['when']
+  readonly watch: EventFeed['poll']
   /** Handles another node's message about rate and concurrency limits. */
   readonly permits: (request: PermitsRequest) => PermitsResponse
   /** Describes the limit that blocks runs of this handler and tenant, if there is one. */
@@ -77,13 +77,13 @@ export interface CallsParts extends CommandsParts {
  * The methods in the handler table. Commands (change-tasks.ts) and result calls (results.ts) send their own responses
  * after a commit.
  */
-type Answered = Exclude<Method, Command | 'result' | 'end'>
-type Answers = {
-  readonly [M in Answered]: (
+type TableMethod = Exclude<Method, Command | 'result' | 'end'>
+type CallHandlers = {
+  readonly [M in TableMethod]: (
     request: CallRequest<M>,
-    asker: Responder,
+    responder: Responder,
     round: Round,
-  ) => CallAnswers[M] | Promise<CallAnswers[M]>
+  ) => CallResponses[M] | Promise<CallResponses[M]>
 }
 
 export class Calls {
@@ -98,10 +98,10 @@ export class Calls {
   readonly history: HistoryQueries
   readonly backup: HistoryBackup
   readonly backups: BackupCoordinator
-  readonly #noted: NotedRuns
+  readonly #attemptHistory: AttemptHistory
   readonly #explainer: Explainer
   readonly #attempts: AttemptCalls
-  readonly #hanging: Hanging
+  readonly #hanging: HangingRunFinder
 
   constructor(options: CallsOptions, parts: CallsParts) {
     this.#parts = parts
@@ -118,9 +118,14 @@ export class Calls {
       load: async id => (await store.loadStored([idOf(id)]))[0],
       known: id => this.#details.known(id),
     })
-    this.#noted = new NotedRuns({ store, history: this.history, now: parts.now, mesh: parts.mesh })
+    this.#attemptHistory = new AttemptHistory({
+      store,
+      history: this.history,
+      now: parts.now,
+      mesh: parts.mesh,
+    })
     const { lifecycle, events, wallNow, running } = parts
-    this.#hanging = new Hanging({
+    this.#hanging = new HangingRunFinder({
       ...{ store, running, totals: events.totals, now: wallNow },
       recurrence: record =>
         record.definition.hasExtendedSchedule
@@ -129,10 +134,10 @@ export class Calls {
       runId: run => lifecycle.runId(run),
     })
     this.#explainer = new Explainer({
-      ...{ store, history: this.history, noted: this.#noted, events: parts.events, now: parts.now },
+      ...{ store, history: this.history, noted: this.#attemptHistory, events: parts.events, now: parts.now },
       status: parts.status,
       exceptions: lifecycle.exceptions,
-      isServed: name => parts.lifecycle.dispatcher.isServed(name),
+      isServed: name => parts.lifecycle.dispatcher.hasWorker(name),
       waitsFor: parts.waitsFor,
       before: parts.before,
       freeze: parts.freeze,
@@ -143,9 +148,9 @@ export class Calls {
     this.results = new ResultCalls(options.waitersMax, {
       ...parts,
       queries: this.#queries,
-      check: (id, round) => this.#check(id, round),
+      check: (id, round) => this.#assertOwner(id, round),
     })
-    const logs = new LogBook(options.logTasksMax, options.logLinesMax)
+    const logs = new RecentLogs(options.logTasksMax, options.logLinesMax)
     parts.events.subscribe(logs)
     this.#details = new TaskDetails({
       queries: this.#queries,
@@ -160,7 +165,7 @@ export class Calls {
   }
 
   /** Handles a call. The response may be sent after the promise resolves. A thrown error becomes the error response. */
-  async answer(asker: Responder, call: number, request: CallRequest, round: Round): Promise<void> {
+  async handle(responder: Responder, call: number, request: CallRequest, round: Round): Promise<void> {
     const { method } = request
     const kind = callOf(method)?.kind
     if (kind === undefined)
@@ -170,28 +175,28 @@ export class Calls {
         { field: 'method' },
       )
     if (method === 'result' || method === 'end')
-      return this.results.answer(asker, call, request.id, method === 'result', round)
+      return this.results.answer(responder, call, request.id, method === 'result', round)
     if (isCommand(request))
       return this.#parts.order.change([{ id: idOf(request.id) }], () =>
-        this.#commands.execute(asker, call, request, round),
+        this.#commands.execute(responder, call, request, round),
       )
-    if (isAboutTask(request) && kind === 'question')
-      return this.#ask(asker, call, request.id, round, () =>
-        Promise.resolve(this.#answerOf(request, asker, round)),
+    if (isTaskRequest(request) && kind === 'question')
+      return this.#queryTask(responder, call, request.id, round, () =>
+        Promise.resolve(this.#invokeHandler(request, responder, round)),
       )
-    const answer = this.#answerOf(request, asker, round)
-    asker.answer(call, answer instanceof Promise ? await answer : answer)
+    const handle = this.#invokeHandler(request, responder, round)
+    responder.answer(call, handle instanceof Promise ? await handle : handle)
   }
 
-  #answerOf<M extends Answered>(
+  #invokeHandler<M extends TableMethod>(
     request: CallRequest<M>,
-    asker: Responder,
+    responder: Responder,
     round: Round,
   ): object | Promise<object> {
-    return this.#answers[request.method](request, asker, round)
+    return this.#handlers[request.method](request, responder, round)
   }
 
-  readonly #answers: Answers = {
+  readonly #handlers: CallHandlers = {
     task: ({ id }) => this.#details.task(id),
     runs: ({ id, limit }) => this.#details.runs(id, limit),
     logs: async ({ id }) => ({ logs: await this.#details.logs(id) }),
@@ -199,8 +204,8 @@ export class Calls {
     owned: async request => ({ owned: await this.#attempts.owned(request) }),
     news: async request => ({ news: await this.#attempts.news(request) }),
     'remote-steps': async request => ({ state: await this.#parts.lifecycle.steps.remote.receive(request) }),
-    attempt: request => this.#ofMesh(request),
-    outbox: request => this.#ofMesh(request),
+    attempt: request => this.#delegateToMesh(request),
+    outbox: request => this.#delegateToMesh(request),
     tasks: request => this.tasks(request),
     history: ({ filter, after, limit, ranges }) => this.history.page(filter, after, limit, rangesOf(ranges)),
     'run-counts': async ({ filter, ranges }) => ({
@@ -220,23 +225,24 @@ export class Calls {
     'watch-setting': ({ name, known, waitMs }) => this.#parts.watchSetting(name, known, waitMs),
     status: async ({ own }) => ({ status: await this.#status(own === true) }),
     ready: async request =>
-      this.#notTaken(request) ?? (this.#parts.mesh() === undefined ? ALONE : await this.#ofMesh(request)),
+      this.#localNotReady(request) ??
+      (this.#parts.mesh() === undefined ? STANDALONE_READY : await this.#delegateToMesh(request)),
     watch: request => this.#parts.watch(request),
-    forget: ({ call }, asker) => {
-      this.results.forget(asker, call)
+    forget: ({ call }, responder) => {
+      this.results.forget(responder, call)
       return {}
     },
     peers: () => ({ addresses: this.#parts.addresses() }),
     token: ({ ttlMs }) => ({ token: this.#token(ttlMs) }),
-    ring: request => this.#ofMesh(request),
-    'forget-stores': request => this.#ofMesh(request),
+    ring: request => this.#delegateToMesh(request),
+    'forget-stores': request => this.#delegateToMesh(request),
     freeze: async ({ forMs, why }) => ({ freeze: await this.#parts.freeze.freeze(forMs, why) }),
     thaw: () => this.#parts.freeze.thaw(),
     frozen: () => this.#parts.freeze.progress(),
     older: () => ({ nodes: [] }),
     'freeze-state': ({ state }) => this.#parts.freeze.exchange(state),
-    drain: request => this.#ofMesh(request),
-    recover: request => this.#ofMesh(request),
+    drain: request => this.#delegateToMesh(request),
+    recover: request => this.#delegateToMesh(request),
     close: ({ graceMs }) => this.#parts.close(graceMs).then(() => ({})),
     clock: () => ({
       now: this.#parts.wallNow(),
@@ -247,9 +253,9 @@ export class Calls {
       ...this.#parts.freeze.word,
     }),
     known: ({ id }) => this.#details.known(id),
-    noted: ({ id, at }) => this.#noted.here(id, at),
-    'past-runs': request => this.#exchange(request),
-    'run-notes': request => this.#exchange(request),
+    noted: ({ id, at }) => this.#attemptHistory.here(id, at),
+    'past-runs': request => this.#syncHistory(request),
+    'run-notes': request => this.#syncHistory(request),
     permits: request => this.#parts.permits(request),
   }
 
@@ -265,46 +271,48 @@ export class Calls {
     return mergedStatus(own, others ?? [])
   }
 
-  #exchange<R extends CallRequest<'past-runs' | 'run-notes'>>(request: R): Promise<CallAnswers[R['method']]> {
-    const { history, copies } = this.#parts.store
-    if (history.past === undefined || copies === undefined)
+  #syncHistory<R extends CallRequest<'past-runs' | 'run-notes'>>(
+    request: R,
+  ): Promise<CallResponses[R['method']]> {
+    const { history, historyTransfer: copies } = this.#parts.store
+    if (history.runHistory === undefined || copies === undefined)
       throw new CarillonError('CONFLICT', 'This node does not store run history.')
-    return answerExchange(copies, history.past, request) as Promise<CallAnswers[R['method']]>
+    return handleHistorySync(copies, history.runHistory, request) as Promise<CallResponses[R['method']]>
   }
 
   /** Returns a page of the tasks stored on this node. */
-  tasks({ filter, after, limit, ranges }: TasksRequest): Promise<CallAnswers['tasks']> {
+  tasks({ filter, after, limit, ranges }: TasksRequest): Promise<CallResponses['tasks']> {
     if (ranges === undefined) return this.#queries.tasks(filter, after, limit)
-    const owns = (range: number): boolean => this.#parts.ownership().refusal(range) === undefined
-    return this.#queries.tasksOf(rangesFrom(ranges), owns, filter, after, limit)
+    const owns = (range: number): boolean => this.#parts.ownership().rejection(range) === undefined
+    return this.#queries.tasksOf(decodeRangeSet(ranges), owns, filter, after, limit)
   }
 
   /**
    * Runs a query about a task. Only the owner has the current state, so ownership is checked before and after the read.
    */
-  async #ask(
-    asker: Responder,
+  async #queryTask(
+    responder: Responder,
     call: number,
     id: string,
     round: Round,
-    answer: () => Promise<object>,
+    handle: () => Promise<object>,
   ): Promise<void> {
-    this.#check(id, round)
+    this.#assertOwner(id, round)
     // A query sees the caller's earlier changes, so it waits for their commit.
     const answered = await this.#parts.order.after(
       [{ id: idOf(id) }],
-      () => this.#parts.store.decided(idOf(id))?.then(answer) ?? answer(),
+      () => this.#parts.store.decided(idOf(id))?.then(handle) ?? handle(),
     )
-    this.#check(id, round)
-    asker.answer(call, answered)
+    this.#assertOwner(id, round)
+    responder.answer(call, answered)
   }
 
-  #check(id: string, round: Round): void {
+  #assertOwner(id: string, round: Round): void {
     const { store, ownership } = this.#parts
     if (!ownership().isShared) return
     const range = store.rangeOf(idOf(id))
-    const refusal = round.question(range, ownership().refusal(range))
-    if (refusal !== undefined) throw refusal
+    const rejection = round.checkQuery(range, ownership().rejection(range))
+    if (rejection !== undefined) throw rejection
   }
 
   #token(ttlMs: number | undefined): string {
@@ -317,25 +325,25 @@ export class Calls {
   }
 
   /** A readiness check reports local problems such as a full disk. A call that waits for the mesh ignores them. */
-  #notTaken({ waitMs }: { readonly waitMs: number }): CallAnswers['ready'] | undefined {
-    const refusal = waitMs === 0 ? this.#parts.refusal() : undefined
-    return refusal && { ready: false, missing: refusal.message, isShutOut: false }
+  #localNotReady({ waitMs }: { readonly waitMs: number }): CallResponses['ready'] | undefined {
+    const rejection = waitMs === 0 ? this.#parts.refusal() : undefined
+    return rejection && { ready: false, missing: rejection.message, isShutOut: false }
   }
 
-  #ofMesh<R extends MeshRequest>(request: R): Promise<CallAnswers[R['method']]> {
+  #delegateToMesh<R extends MeshRequest>(request: R): Promise<CallResponses[R['method']]> {
     const mesh = this.#parts.mesh()
     if (mesh === undefined)
       throw new CarillonError(
         'CONFLICT',
         'This operation needs a mesh, but the node is standalone. Start the node with `listen` (`carillon up --listen`).',
       )
-    return mesh.answer(request) as Promise<CallAnswers[R['method']]>
+    return mesh.answer(request) as Promise<CallResponses[R['method']]>
   }
 }
 
 function rangesOf(text: string | undefined): Set<number> | undefined {
-  return text === undefined ? undefined : rangesFrom(text)
+  return text === undefined ? undefined : decodeRangeSet(text)
 }
 
 /** A standalone node has no mesh to wait for. */
-const ALONE: CallAnswers['ready'] = { ready: true, missing: null, isShutOut: false }
+const STANDALONE_READY: CallResponses['ready'] = { ready: true, missing: null, isShutOut: false }

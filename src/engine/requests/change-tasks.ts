@@ -7,20 +7,20 @@
 import { CarillonError } from '../../errors.ts'
 import type { Update } from '../../model/task/change.ts'
 import { parseRunId } from '../../model/task/ids.ts'
-import { passedUpTo } from '../../model/task/misfire.ts'
+import { elapsedOccurrences } from '../../model/task/misfire.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
-import { checkRequestedMove, isRunEnd } from '../../model/task/states.ts'
+import { checkRequestedTransition, isRunEnd } from '../../model/task/states.ts'
 import { holdOf, isCleanUp } from '../../model/task/steps/notes.ts'
-import { changeOfSteps, lookAgain, type RetryHow } from '../../model/task/steps/retry.ts'
-import { addManualRun, isOnlyRemembered, retryByHand, setPaused } from '../../model/task/transitions.ts'
+import { planStepRetry, recheckHeldRun, type StepRetryOptions } from '../../model/task/steps/retry.ts'
+import { addManualRun, isExhaustedTombstone, retryManually, setPaused } from '../../model/task/transitions.ts'
 import type { CallRequest, MethodOf } from '../../model/wire/calls.ts'
-import { isSetAside } from '../runs/crash-marks.ts'
+import { isPoison } from '../runs/crash-marks.ts'
 import { isFromCompletion } from '../runs/exceptions.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import { type LiveRecord, LiveRun } from '../runs/live-run.ts'
-import type { Missed } from '../runs/occurrences.ts'
+import type { MissedOccurrences } from '../runs/occurrences.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { restoreInbox } from './restore-inbox.ts'
@@ -41,7 +41,7 @@ export interface CommandParts {
 }
 
 /** Applies a command and returns its response. `record` is undefined if the task does not exist. */
-export function carryOut(
+export function applyCommand(
   parts: CommandParts,
   request: CallRequest<Exclude<Command, 'restore'>>,
   record: LiveRecord | undefined,
@@ -86,7 +86,7 @@ function send(
   const { lifecycle } = parts
   const run = lifecycle.steps.message(record, id, name, value, `${caller}${n}`)
   const answer = { id: record.id, run: lifecycle.runId(run) }
-  journal(parts, record, lifecycle.writer.updateOf(run), answer)
+  journal(parts, record, lifecycle.writer.incomingUpdateOf(run), answer)
   lifecycle.settle(record)
   return answer
 }
@@ -98,11 +98,11 @@ export function idOf(id: string): string {
 
 function cancel(parts: CommandParts, id: string, record: LiveRecord | undefined): object {
   const answer = { id }
-  const named = parseRunId(id)
+  const parsedRunId = parseRunId(id)
   if (record === undefined) return { ...answer, cancelled: false }
-  if (named === undefined) {
-    const over = record.nextAt === NEVER && !record.hasOpenRun
-    if (over && !record.runs.some(run => run.state === 'failed' || run.state === 'unknown')) {
+  if (parsedRunId === undefined) {
+    const isFinished = record.nextAt === NEVER && !record.hasOpenRun
+    if (isFinished && !record.runs.some(run => run.state === 'failed' || run.state === 'unknown')) {
       return { ...answer, cancelled: false }
     }
     const cancelled = { ...answer, cancelled: true }
@@ -112,7 +112,7 @@ function cancel(parts: CommandParts, id: string, record: LiveRecord | undefined)
     })
     return cancelled
   }
-  const run = record.findRun(named.instant)
+  const run = record.findRun(parsedRunId.instant)
   if (run === undefined || isRunEnd(run.state)) return { ...answer, cancelled: false }
   const cancelled = { ...answer, cancelled: true }
   parts.lifecycle.cancellation.cancelRun(run, 'cancelled', {
@@ -143,26 +143,26 @@ function pause(parts: CommandParts, record: LiveRecord): object {
 function resume(parts: CommandParts, record: LiveRecord): object {
   const answer = { id: record.id, resumed: record.paused }
   if (!record.paused) return answer
-  const passed = passPause(parts.lifecycle, record, Math.floor(parts.now()))
-  if (passed !== undefined) parts.lifecycle.missedRuns.recordPaused(record, passed)
+  const skipped = skipPausedOccurrences(parts.lifecycle, record, Math.floor(parts.now()))
+  if (skipped !== undefined) parts.lifecycle.missedRuns.recordPaused(record, skipped)
   journal(parts, record, paused(parts, record, false, record.next), answer)
   parts.lifecycle.settle(record)
   return answer
 }
 
 /** Advances a recurring task to its first occurrence after `now`, and returns any skipped occurrences. */
-export function passPause(
+export function skipPausedOccurrences(
   lifecycle: Lifecycle,
   record: LiveRecord,
   now: number,
-): Omit<Missed, 'why'> | undefined {
+): Omit<MissedOccurrences, 'why'> | undefined {
   const { definition, nextAt } = record
   const recurrence = lifecycle.occurrences.recurrence(record)
   if (recurrence === undefined || nextAt > now) return undefined
   if (definition.hasExtendedSchedule && !isFromCompletion(definition.schedule as RecurringSchedule))
-    return lifecycle.exceptions.passPause(record, now)
+    return lifecycle.exceptions.skipPausedOccurrences(record, now)
   record.next = recurrence.next(now) ?? NEVER
-  return passedUpTo(recurrence, nextAt, now)
+  return elapsedOccurrences(recurrence, nextAt, now)
 }
 
 function paused(parts: CommandParts, record: LiveRecord, isPaused: boolean, next: number): Update<never> {
@@ -170,7 +170,7 @@ function paused(parts: CommandParts, record: LiveRecord, isPaused: boolean, next
 }
 
 function trigger(parts: CommandParts, record: LiveRecord): object {
-  if (isOnlyRemembered(record))
+  if (isExhaustedTombstone(record))
     throw new CarillonError('NOT_FOUND', `Cannot trigger task "${record.id}": the task has already finished.`)
   let instant = Math.floor(parts.now())
   // The timestamp is part of the run ID, so it must be unique.
@@ -183,51 +183,51 @@ function trigger(parts: CommandParts, record: LiveRecord): object {
   return answer
 }
 
-function retry(parts: CommandParts, id: string, record: LiveRecord, how: RetryHow): object {
-  const named = parseRunId(id)
+function retry(parts: CommandParts, id: string, record: LiveRecord, options: StepRetryOptions): object {
+  const parsedRunId = parseRunId(id)
   const run =
-    named === undefined
+    parsedRunId === undefined
       ? record.runs.findLast(
           each => each.state === 'failed' || each.state === 'unknown' || holdOf(each) !== undefined,
         )
-      : record.findRun(named.instant)
+      : record.findRun(parsedRunId.instant)
   if (run === undefined) {
     throw new CarillonError(
       'NOT_FOUND',
-      named === undefined
+      parsedRunId === undefined
         ? `Task "${record.id}" has no failed run to retry${record.definition.recurring ? ' among its recent runs. To retry an older run, pass its run id' : ''}.`
         : `Task "${record.id}" has no failed run ${id} to retry.`,
     )
   }
   const runId = parts.lifecycle.runId(run)
-  const isHeld = holdOf(run) !== undefined
-  if (record.definition.policy.guarantee === 'at-most-once' && (!isHeld || how.from !== undefined)) {
+  const isBlocked = holdOf(run) !== undefined
+  if (record.definition.policy.guarantee === 'at-most-once' && (!isBlocked || options.from !== undefined)) {
     throw new CarillonError(
       'CONFLICT',
       `Cannot retry run ${runId}, because it is at-most-once. Schedule a new task instead.`,
     )
   }
   // The state machine allows requeuing a running run after a lost attempt, but a caller must not request that.
-  if (!isRunEnd(run.state) && !isHeld)
+  if (!isRunEnd(run.state) && !isBlocked)
     throw new CarillonError(
       'CONFLICT',
       `Cannot retry run ${runId}, because it is ${run.state} and has not failed.`,
     )
-  checkRequestedMove(runId, run.state, 'queued')
-  const change = changeOfSteps(run, runId, how)
+  checkRequestedTransition(runId, run.state, 'queued')
+  const change = planStepRetry(run, runId, options)
   // Clean up the child tasks and result chunks of the steps that will run again.
   const notices =
-    how.from !== undefined || (run.steps?.isUndone === true && !isCleanUp(run.steps))
-      ? parts.lifecycle.steps.leavesBehind(run)
+    options.from !== undefined || (run.steps?.isCompensating === true && !isCleanUp(run.steps))
+      ? parts.lifecycle.steps.restartNoticesOf(run)
       : []
   change()
   // A run that failed as poison also paused its task.
-  const wasPaused = record.paused && isSetAside(run)
-  const update = isHeld ? lookAgain(run, parts.now()) : retryByHand(record, run)
-  parts.store.forgetEnd(record)
+  const wasPaused = record.paused && isPoison(run)
+  const update = isBlocked ? recheckHeldRun(run, parts.now()) : retryManually(record, run)
+  parts.store.removeResult(record)
   if (wasPaused) resume(parts, record)
   const answer = { id: record.id, run: runId }
-  parts.lifecycle.writer.writeWith(run, notices, () => journal(parts, record, update, answer))
+  parts.lifecycle.writer.writeWithFollowUps(run, notices, () => journal(parts, record, update, answer))
   parts.lifecycle.settle(record)
   return answer
 }

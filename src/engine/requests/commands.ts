@@ -7,7 +7,7 @@ import { type CarillonError, isCarillonError } from '../../errors.ts'
 import { waitUntil } from '../../lib/try-again.ts'
 import type { RequestMark } from '../../model/task/change.ts'
 import { isStrict } from '../../model/task/policy.ts'
-import { holdInLook } from '../../model/task/steps/notes.ts'
+import { holdBeingRechecked } from '../../model/task/steps/notes.ts'
 import { type CallRequest, callOf, type MeshCalls } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Events } from '../events/events.ts'
@@ -19,7 +19,7 @@ import type { Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { hasCalendars } from './calendars.ts'
 import type { Round } from './call-order.ts'
-import { type Command, carryOut, idOf } from './change-tasks.ts'
+import { applyCommand, type Command, idOf } from './change-tasks.ts'
 import type { HistoryQueries } from './history.ts'
 import { isOpenRemotely, notReplicatedYet } from './merged-answers.ts'
 import { notFound } from './queries.ts'
@@ -49,7 +49,7 @@ export interface CommandsParts {
  * How long the retry of a blocked workflow waits for a replay in progress. Later commands for the task wait too,
  * so the limit is short.
  */
-const HELD_LOOK = { pauseMs: 10, forMs: 3000 }
+const BLOCKED_REPLAY_WAIT = { pauseMs: 10, forMs: 3000 }
 
 export class Commands {
   readonly #parts: CommandsParts
@@ -61,7 +61,12 @@ export class Commands {
   }
 
   /** Runs synchronously if nothing has to be loaded. */
-  execute(asker: Responder, call: number, request: CallRequest<Command>, round: Round): void | Promise<void> {
+  execute(
+    responder: Responder,
+    call: number,
+    request: CallRequest<Command>,
+    round: Round,
+  ): void | Promise<void> {
     const peeked = request.method === 'retry' ? undefined : this.#parts.store.peek(idOf(request.id))
     const record = peeked === 'absent' ? undefined : peeked
     // A restore creates the task regardless of what other replicas know.
@@ -69,44 +74,47 @@ export class Commands {
     if (
       peeked !== undefined &&
       !needsCalendars(request, record) &&
-      (isNew || !this.#isUnheardOf(request.id, record))
+      (isNew || !this.#isUnknownTask(request.id, record))
     )
-      return this.#carryOut(asker, call, request, round, record)
-    return this.#loaded(request).then(loaded =>
-      !isNew && this.#isUnheardOf(request.id, loaded)
-        ? this.#askOthers(asker, call, request, round)
-        : this.#carryOut(asker, call, request, round, loaded),
+      return this.#apply(responder, call, request, round, record)
+    return this.#loadForCommand(request).then(loaded =>
+      !isNew && this.#isUnknownTask(request.id, loaded)
+        ? this.#checkReplicasAndApply(responder, call, request, round)
+        : this.#apply(responder, call, request, round, loaded),
     )
   }
 
   /** Whether this node owns the task's range but has no trace of the task. */
-  #isUnheardOf(id: string, record: LiveRecord | undefined): boolean {
+  #isUnknownTask(id: string, record: LiveRecord | undefined): boolean {
     const { store, ownership, mesh } = this.#parts
     if (record !== undefined || mesh() === undefined) return false
     const taskId = idOf(id)
-    return store.lastLifeOf(taskId) === undefined && ownership().refusal(store.rangeOf(taskId)) === undefined
+    return (
+      store.lastGenerationOf(taskId) === undefined &&
+      ownership().rejection(store.rangeOf(taskId)) === undefined
+    )
   }
 
   /** Checks with the other replicas before treating a task as missing. Other calls about the task wait meanwhile. */
-  async #askOthers(
-    asker: Responder,
+  async #checkReplicasAndApply(
+    responder: Responder,
     call: number,
     request: CallRequest<Command>,
     round: Round,
   ): Promise<void> {
     const taskId = idOf(request.id)
     const known = await (this.#parts.mesh() as MeshCalls).others.known(taskId)
-    const record = await this.#loaded(request)
+    const record = await this.#loadForCommand(request)
     const { store, ownership } = this.#parts
     const range = store.rangeOf(taskId)
     if (record === undefined && isOpenRemotely(known))
-      throw round.change(range, ownership().refusal(range) ?? notReplicatedYet(taskId))
+      throw round.checkChange(range, ownership().rejection(range) ?? notReplicatedYet(taskId))
     const hasEnded = known.answers.some(({ task, runs }) => task !== null || runs.length > 0)
-    this.#carryOut(asker, call, request, round, record, hasEnded)
+    this.#apply(responder, call, request, round, record, hasEnded)
   }
 
   /** Loads the record, and any calendars or failed run that the command needs. */
-  async #loaded(request: CallRequest<Command>): Promise<LiveRecord | undefined> {
+  async #loadForCommand(request: CallRequest<Command>): Promise<LiveRecord | undefined> {
     const { method, id } = request
     let record = await this.#load(idOf(id))
     if (needsCalendars(request, record)) {
@@ -114,17 +122,18 @@ export class Commands {
       return this.#load(idOf(id))
     }
     if (method !== 'retry') return record
-    const isLookedAt = (): boolean => record?.runs.some(run => holdInLook(run) !== undefined) === true
-    if (isLookedAt()) {
-      await waitUntil(this.#parts.clock, () => !isLookedAt(), HELD_LOOK)
+    const isReplaying = (): boolean =>
+      record?.runs.some(run => holdBeingRechecked(run) !== undefined) === true
+    if (isReplaying()) {
+      await waitUntil(this.#parts.clock, () => !isReplaying(), BLOCKED_REPLAY_WAIT)
       record = await this.#load(idOf(id))
     }
     if (record === undefined) return record
-    return this.#parts.ownership().ownsTask(record) ? this.#revived(record, id) : record
+    return this.#parts.ownership().ownsTask(record) ? this.#reviveRun(record, id) : record
   }
 
-  #carryOut(
-    asker: Responder,
+  #apply(
+    responder: Responder,
     call: number,
     request: CallRequest<Command>,
     round: Round,
@@ -145,40 +154,40 @@ export class Commands {
     const isEarly =
       store.isBeingCreated(taskId) ||
       (method === 'restore' && store.decided(taskId) !== undefined && record === undefined)
-    const refused = ownership.refusalOf(task) ?? (isEarly ? notCommitted('stalled') : undefined)
-    const elsewhere = round.change(range, refused)
-    if (elsewhere !== undefined) throw elsewhere
-    const isFirm = isStop(method)
+    const ownershipError = ownership.rejectionOf(task) ?? (isEarly ? notCommitted('stalled') : undefined)
+    const routingError = round.checkChange(range, ownershipError)
+    if (routingError !== undefined) throw routingError
+    const isFirm = preventsRuns(method)
     const known = requests.find(caller, n, request.madeAt, this.#parts.now())
     const position = this.#parts.commitLog().position()
     position.addStrict(task)
     if (known?.answer !== undefined) {
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
-      return this.#answerCommitted(asker, call, JSON.parse(known.answer) as object, position, isFirm)
+      return this.#respondAfterCommit(responder, call, JSON.parse(known.answer) as object, position, isFirm)
     }
-    const refusal = (isFirm ? undefined : this.#parts.refusal()) ?? ownership.quorumRefusal()
-    if (refusal !== undefined) throw round.change(range, refusal)
-    const isUnknown = record === undefined && !hasEnded && store.lastLifeOf(taskId) === undefined
+    const refusal = (isFirm ? undefined : this.#parts.refusal()) ?? ownership.quorumRejection()
+    if (refusal !== undefined) throw round.checkChange(range, refusal)
+    const isUnknown = record === undefined && !hasEnded && store.lastGenerationOf(taskId) === undefined
     if (isUnknown && method === 'cancel') throw notFound(id)
     const parts = { lifecycle, ownership, now, hlc, rearm, store, request: { caller, n } }
     try {
       if (request.method === 'restore') {
         const restored = restore({ ...parts, events: this.#parts.events }, request, record)
-        return this.#committed(asker, call, request, restored.record, restored.answer, position)
+        return this.#finish(responder, call, request, restored.record, restored.answer, position)
       }
-      this.#committed(asker, call, request, record, carryOut(parts, request, record), position)
+      this.#finish(responder, call, request, record, applyCommand(parts, request, record), position)
     } catch (error) {
       // The rejection is based on a draft. It holds only if the draft is committed and the epoch is still current.
       if (position.strict.size === 0 || !isCarillonError(error)) throw error
       this.#parts.commitLog().committed(position, failure => {
-        if (failure !== undefined) asker.refuse(call, failure)
-        else ownership.confirm(task, isHeld => asker.refuse(call, isHeld ? error : notCommitted('void')))
+        if (failure !== undefined) responder.refuse(call, failure)
+        else ownership.confirm(task, isHeld => responder.refuse(call, isHeld ? error : notCommitted('void')))
       })
     }
   }
 
-  #committed(
-    asker: Responder,
+  #finish(
+    responder: Responder,
     call: number,
     { method, caller, n, madeAt }: CallRequest<Command>,
     record: LiveRecord | undefined,
@@ -187,16 +196,16 @@ export class Commands {
   ): void {
     // The response about a task whose end is only proposed must not enter the request log.
     if (position.strict.size === 0 || record?.gone === false)
-      this.#remember(record, { caller, n, answer: JSON.stringify(answer) }, madeAt)
+      this.#recordRequest(record, { caller, n, answer: JSON.stringify(answer) }, madeAt)
     if (record !== undefined) position.addAll(record.range, record.dots)
-    this.#answerCommitted(asker, call, answer, position, isStop(method))
+    this.#respondAfterCommit(responder, call, answer, position, preventsRuns(method))
   }
 
   /**
    * Records the request for deduplication. A mesh must also journal commands that changed nothing. Otherwise, a no-op
    * resume that is repeated on another node could undo a later pause.
    */
-  #remember(record: LiveRecord | undefined, request: RequestMark, madeAt: number): void {
+  #recordRequest(record: LiveRecord | undefined, request: RequestMark, madeAt: number): void {
     const { store, ownership, now } = this.#parts
     const { caller, n, answer } = request
     if (!ownership().isShared || record === undefined || record.gone)
@@ -207,8 +216,8 @@ export class Commands {
   /**
    * Responds after the commit. For a cancel, pause or skip, `firm` also reports whether all replicas have the change.
    */
-  #answerCommitted(
-    asker: Responder,
+  #respondAfterCommit(
+    responder: Responder,
     call: number,
     answer: object,
     position: LogPosition,
@@ -216,11 +225,11 @@ export class Commands {
   ): void {
     const commitLog = this.#parts.commitLog()
     commitLog.committed(position, (error, copies) => {
-      if (error !== undefined) asker.refuse(call, error)
-      else if (!isFirm) asker.answer(call, { ...answer, copies })
+      if (error !== undefined) responder.refuse(call, error)
+      else if (!isFirm) responder.answer(call, { ...answer, copies })
       else {
         commitLog.confirmed(position, (firm, confirmed) =>
-          asker.answer(call, { ...answer, firm, copies: Math.max(copies, confirmed) }),
+          responder.answer(call, { ...answer, firm, copies: Math.max(copies, confirmed) }),
         )
       }
     })
@@ -234,7 +243,7 @@ export class Commands {
   }
 
   /** Restores the run to retry from the history. The record is pinned in memory during the read. */
-  async #revived(record: LiveRecord, id: string): Promise<LiveRecord | undefined> {
+  async #reviveRun(record: LiveRecord, id: string): Promise<LiveRecord | undefined> {
     record.pins++
     try {
       await reviveFailedRun(this.#parts.store, this.#history, record, id)
@@ -250,7 +259,7 @@ export function isCommand(request: CallRequest): request is CallRequest<Command>
   return callOf(method)?.kind === 'change' && method !== 'change-setting' && method !== 'backfill'
 }
 
-function isStop(method: Command): boolean {
+function preventsRuns(method: Command): boolean {
   return method === 'cancel' || method === 'pause' || method === 'skip'
 }
 

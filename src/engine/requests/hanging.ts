@@ -4,12 +4,12 @@
  */
 
 import {
-  BEHIND_MAX,
-  HANGS_MS_MIN,
+  BLOCKED_OCCURRENCES_MAX,
   type HangingRun,
-  hangs,
-  joinedHanging,
-  usualOf,
+  HUNG_MS_MIN,
+  isHung,
+  medianDuration,
+  mergeHangingRuns,
 } from '../../model/task/hanging.ts'
 import type { Recurrence } from '../../model/task/schedule/recurrence.ts'
 import { parsedPayload, taskLabel } from '../../model/task/task-label.ts'
@@ -32,15 +32,15 @@ interface HangingParts {
 }
 
 /** The maximum number of runs to check, starting with the oldest. */
-const LOOKED_MAX = 1000
-const TOLD_MAX = 50
+const CHECKED_RUNS_MAX = 1000
+const REPORTED_RUNS_MAX = 50
 /** The minimum number of finished attempts for a meaningful average duration. */
-const ENDED_MIN = 3
+const SAMPLES_MIN = 3
 
-export class Hanging {
+export class HangingRunFinder {
   readonly #parts: HangingParts
   /** The last success of each task in the previous check. */
-  #known: ReadonlyMap<string, Success | undefined> = new Map()
+  #cachedSuccesses: ReadonlyMap<string, Success | undefined> = new Map()
 
   constructor(parts: HangingParts) {
     this.#parts = parts
@@ -51,53 +51,53 @@ export class Hanging {
     const at = now()
     const old = running()
       .filter(({ state, startedAt, record }) => {
-        const isOld = state === 'running' && startedAt > 0 && at - startedAt >= HANGS_MS_MIN
+        const isOld = state === 'running' && startedAt > 0 && at - startedAt >= HUNG_MS_MIN
         return isOld && !isHidden(record.id)
       })
       .sort((a, b) => a.startedAt - b.startedAt)
-      .slice(0, LOOKED_MAX)
+      .slice(0, CHECKED_RUNS_MAX)
     if (old.length === 0) return []
     const successes = await this.#successesOf(old)
     const found = old.flatMap((run, i) => {
       const { record, startedAt } = run
       const success = successes?.[i]
-      const behind = this.#behind(run, at)
+      const behind = this.#countBlockedOccurrences(run, at)
       const took = record.definition.recurring
         ? (success?.took ?? [])
-        : tookBy(totals.of(record.definition.name))
-      if (!hangs(at - startedAt, took, behind)) return []
-      return [this.#view(run, behind, usualOf(took), success?.endedAt)]
+        : averageDuration(totals.of(record.definition.name))
+      if (!isHung(at - startedAt, took, behind)) return []
+      return [this.#view(run, behind, medianDuration(took), success?.endedAt)]
     })
-    return joinedHanging(found).slice(0, TOLD_MAX)
+    return mergeHangingRuns(found).slice(0, REPORTED_RUNS_MAX)
   }
 
   /** Falls back to the cached values while the store is unavailable, so that a status call never blocks. */
   async #successesOf(runs: readonly LiveRun[]): Promise<ReadonlyArray<Success | undefined>> {
     const { store } = this.#parts
-    const { past } = store.history
+    const { runHistory: past } = store.history
     const ids = runs.map(({ record }) => record.id)
-    if (past !== undefined && store.writesWait === undefined) {
+    if (past !== undefined && store.writesBlockedBy === undefined) {
       const read = (): Promise<Array<Success | undefined>> =>
         past.successes.of(runs.map(({ record }) => record))
-      const found = await store.readPast(read, []).catch(() => undefined)
-      if (found !== undefined) this.#known = new Map(ids.map((id, i) => [id, found[i]]))
+      const found = await store.readHistory(read, []).catch(() => undefined)
+      if (found !== undefined) this.#cachedSuccesses = new Map(ids.map((id, i) => [id, found[i]]))
     }
-    return ids.map(id => this.#known.get(id))
+    return ids.map(id => this.#cachedSuccesses.get(id))
   }
 
   /** Counts the later occurrences that this run has blocked. */
-  #behind({ record, instant, startedAt }: LiveRun, now: number): number {
+  #countBlockedOccurrences({ record, instant, startedAt }: LiveRun, now: number): number {
     const recurrence = this.#parts.recurrence(record)
     const { policy, schedule } = record.definition
     const isHeldUp = policy.overlap === 'skip' || policy.overlap === 'queue-one'
     if (recurrence === undefined || record.paused) return 0
     // The next occurrence depends on when this run ends, so estimate the count from the interval.
     if (schedule.kind === 'every' && schedule.from === 'completion')
-      return Math.min(BEHIND_MAX, Math.floor((now - startedAt) / schedule.everyMs))
+      return Math.min(BLOCKED_OCCURRENCES_MAX, Math.floor((now - startedAt) / schedule.everyMs))
     if (!isHeldUp) return 0
     let count = 0
     let at = recurrence.next(Math.max(instant, Math.floor(startedAt)))
-    for (; at !== undefined && at <= now && count < BEHIND_MAX; at = recurrence.next(at)) count++
+    for (; at !== undefined && at <= now && count < BLOCKED_OCCURRENCES_MAX; at = recurrence.next(at)) count++
     return count
   }
 
@@ -123,7 +123,7 @@ export class Hanging {
 }
 
 /** Returns the handler's average duration since startup, or an empty list if there are too few samples. */
-function tookBy({ ends, retried, busyMs }: HandlerTotals): number[] {
+function averageDuration({ ends, retried, busyMs }: HandlerTotals): number[] {
   const count = ends.completed + ends.failed + retried
-  return count < ENDED_MIN ? [] : [busyMs / count]
+  return count < SAMPLES_MIN ? [] : [busyMs / count]
 }

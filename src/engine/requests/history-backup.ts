@@ -5,14 +5,14 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { fromBase64, readable, toBase64 } from '../../lib/bytes.ts'
+import { fromBase64, toBase64, tryDecode } from '../../lib/bytes.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import type { LiveRun } from '../runs/live-run.ts'
-import { copiedFrom, type PastCopies } from '../store/history/past-copies.ts'
-import { placeFrom, placeKey } from '../store/history/past-run.ts'
+import { decodeHistoryPage, type HistoryTransfer } from '../store/history/past-copies.ts'
+import { decodePosition, encodePosition } from '../store/history/past-run.ts'
 import { COUNTED } from '../store/history/run-counts.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { cursorPlace, cursorText } from './history.ts'
+import { cursorText, parseHistoryCursor } from './history.ts'
 
 interface HistoryBackupParts {
   readonly store: TaskStore<LiveRun>
@@ -28,8 +28,12 @@ export class HistoryBackup {
   }
 
   /** Exports one page of the history of `ranges`. */
-  async page(after: string | undefined, ranges = this.#all()): Promise<CopiedRuns> {
-    const page = await this.#copies().page(ranges, 0, after === undefined ? undefined : cursorPlace(after))
+  async page(after: string | undefined, ranges = this.#allRanges()): Promise<CopiedRuns> {
+    const page = await this.#copies().page(
+      ranges,
+      0,
+      after === undefined ? undefined : parseHistoryCursor(after),
+    )
     return { ...page, after: page.after === undefined ? null : cursorText(page.after) }
   }
 
@@ -37,11 +41,11 @@ export class HistoryBackup {
    * Restores the entries that belong to `ranges`. It is idempotent. Rejects with INVALID before writing if the page is
    * malformed.
    */
-  async restore(copy: CopiedRuns, ranges = this.#all()): Promise<Record<string, never>> {
+  async restore(copy: CopiedRuns, ranges = this.#allRanges()): Promise<Record<string, never>> {
     const refusal = this.#parts.refusal()
     if (refusal !== undefined) throw refusal
     const isShaped = [copy.runs, copy.counts].every(list => Array.isArray(list) && list.every(Array.isArray))
-    const own = isShaped ? readable(() => copiedFrom(this.#placed(copy, ranges))) : undefined
+    const own = isShaped ? tryDecode(() => decodeHistoryPage(this.#remapRanges(copy, ranges))) : undefined
     if (own === undefined)
       throw new CarillonError(
         'INVALID',
@@ -53,13 +57,13 @@ export class HistoryBackup {
   }
 
   /** Maps the entries to this mesh's ranges, and keeps those in `ranges`. Throws CorruptBytes. */
-  #placed(copy: CopiedRuns, ranges: ReadonlySet<number>): CopiedRuns {
+  #remapRanges(copy: CopiedRuns, ranges: ReadonlySet<number>): CopiedRuns {
     const { store } = this.#parts
-    const { counts, successes } = copiedFrom(copy)
+    const { counts, successes } = decodeHistoryPage(copy)
     const runs = copy.runs.flatMap(([kind, text, value, notes]): CopiedRuns['runs'] => {
-      const place = placeFrom(fromBase64(text))
+      const place = decodePosition(fromBase64(text))
       const range = store.rangeOf(place.id)
-      return ranges.has(range) ? [[kind, toBase64(placeKey({ ...place, range })), value, notes]] : []
+      return ranges.has(range) ? [[kind, toBase64(encodePosition({ ...place, range })), value, notes]] : []
     })
     // Counts have no task IDs and are only reported as totals, so any range can hold them.
     const sums = new Map<string, readonly [hour: number, range: number, counts: Map<string, number[]>]>()
@@ -85,12 +89,12 @@ export class HistoryBackup {
     }
   }
 
-  #all(): ReadonlySet<number> {
+  #allRanges(): ReadonlySet<number> {
     return new Set(Array(this.#parts.store.identity.meta.ranges).keys())
   }
 
-  #copies(): PastCopies {
-    const { copies } = this.#parts.store
+  #copies(): HistoryTransfer {
+    const { historyTransfer: copies } = this.#parts.store
     if (copies === undefined) throw new CarillonError('CONFLICT', 'This node does not store run history.')
     return copies
   }

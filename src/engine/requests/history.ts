@@ -1,43 +1,43 @@
 /** Queries the local run history: filtered pages, hourly counts and the runs of one task. */
 
 import { CarillonError } from '../../errors.ts'
-import { CorruptBytes, fromBase64, readable } from '../../lib/bytes.ts'
+import { CorruptBytes, fromBase64, tryDecode } from '../../lib/bytes.ts'
 import { idsOfKey } from '../../model/task/derived-ids.ts'
 import type { AttemptView, RunCount, RunLine, RunView } from '../../model/task/views.ts'
 import {
-  type CallAnswers,
   type CallRequest,
+  type CallResponses,
+  decodeRangeSet,
   type MeshCalls,
-  type NotedElsewhere,
-  rangesFrom,
+  type PeerRunNotes,
 } from '../../model/wire/calls.ts'
-import type { NotedRun, NotesText, RunFilter } from '../../model/wire/history.ts'
+import type { EncodedNotes, RunFilter, RunNotesReport } from '../../model/wire/history.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
-import { pastView } from '../runs/views.ts'
+import { historyRunView } from '../runs/views.ts'
 import {
   type AttemptNote,
   decodeNotes,
-  joinedAttempts,
+  mergeAttempts,
   type RunNotes,
 } from '../store/history/attempt-notes.ts'
-import { copiedFrom, type PastCopies } from '../store/history/past-copies.ts'
-import type { PastReader } from '../store/history/past-reader.ts'
+import { decodeHistoryPage, type HistoryTransfer } from '../store/history/past-copies.ts'
+import type { HistoryReader } from '../store/history/past-reader.ts'
 import {
+  decodePosition,
+  encodePosition,
+  type HistoryRun,
+  historyPositionOf,
   hourOf,
   isNotesKey,
-  type PastRun,
-  placeFrom,
-  placeKey,
-  placeOfPast,
 } from '../store/history/past-run.ts'
-import type { PastRuns, WrittenNotes } from '../store/history/past-runs.ts'
+import type { RunHistoryStore, WrittenNotes } from '../store/history/past-runs.ts'
 import { COUNTED } from '../store/history/run-counts.ts'
 import type { TaskStore } from '../store/task-store.ts'
 
 const PAGE_MAX = 1000
 const HOUR_MS = 3_600_000
 /** The largest timestamp that a Date supports, in epoch ms. */
-const INSTANT_MAX = 8.64e15
+const TIMESTAMP_MAX = 8.64e15
 
 export class HistoryQueries {
   readonly #store: TaskStore<LiveRun>
@@ -52,40 +52,41 @@ export class HistoryQueries {
     after: string | undefined,
     limit: number,
     ranges: ReadonlySet<number> | undefined,
-  ): Promise<CallAnswers['history']> {
-    const place = after === undefined ? undefined : cursorPlace(after)
+  ): Promise<CallResponses['history']> {
+    const place = after === undefined ? undefined : parseHistoryCursor(after)
     const max = Math.min(Math.max(1, limit), PAGE_MAX)
-    const read = async (past: PastReader): Promise<CallAnswers['history']> => {
+    const read = async (past: HistoryReader): Promise<CallResponses['history']> => {
       const page = await past.page({
         since: filter.since ?? 0,
-        until: filter.until ?? INSTANT_MAX,
+        until: filter.until ?? TIMESTAMP_MAX,
         state: filter.state,
         ranges,
         after: place,
         limit: max,
-        fits: fitting(filter),
+        fits: runPredicate(filter),
       })
-      const again = filter.retried === undefined ? [] : await wereRetried(this.#store, past, page.runs)
-      const wanted = page.runs.filter((_, i) => again[i] === filter.retried)
+      const retriedFlags = filter.retried === undefined ? [] : await wereRetried(this.#store, past, page.runs)
+      const wanted = page.runs.filter((_, i) => retriedFlags[i] === filter.retried)
       const views = await this.#views(past, wanted)
-      const runs = filter.node === undefined ? views : views.filter(run => isNode(run, filter.node as string))
+      const runs =
+        filter.node === undefined ? views : views.filter(run => ranOnNode(run, filter.node as string))
       return { runs, after: page.after === undefined ? null : cursorText(page.after) }
     }
-    return this.#store.readPast(read, { runs: [], after: null })
+    return this.#store.readHistory(read, { runs: [], after: null })
   }
 
-  async #views(past: PastReader, runs: readonly PastRun[]): Promise<RunView[]> {
-    const startNodes = this.#store.history.past?.startNodes
+  async #views(past: HistoryReader, runs: readonly HistoryRun[]): Promise<RunView[]> {
+    const startNodes = this.#store.history.runHistory?.startNodes
     const notes = await past.notesOf(runs)
-    return runs.map((run, i) => pastView(run, notes[i], startNodes?.nodeOf(run.start)))
+    return runs.map((run, i) => historyRunView(run, notes[i], startNodes?.nodeOf(run.start)))
   }
 
   /** Counts runs by whole hours, so the first and last hour may extend beyond the requested period. */
   async counts(
-    { since = 0, until = INSTANT_MAX, name }: RunFilter,
+    { since = 0, until = TIMESTAMP_MAX, name }: RunFilter,
     ranges: ReadonlySet<number> | undefined,
   ): Promise<readonly RunCount[]> {
-    const counts = this.#store.history.past?.counts
+    const counts = this.#store.history.runHistory?.counts
     if (counts === undefined) return []
     const found = new Map<string, { hour: number; name: string; states: number[] }>()
     for await (const { hour, range, counts: all } of counts.between(hourOf(since), hourOf(until - 1) + 1)) {
@@ -106,7 +107,7 @@ export class HistoryQueries {
   /** Returns the runs of one generation of a task, newest first. Defaults to the latest generation. */
   ofTask(id: string, life: number | undefined, limit: number): Promise<readonly RunView[]> {
     const range = this.#store.rangeOf(id)
-    const read = async (past: PastReader): Promise<readonly RunView[]> => {
+    const read = async (past: HistoryReader): Promise<readonly RunView[]> => {
       const all = await past.ofTask(range, id, limit)
       const latest = life ?? Math.max(...all.map(({ ended }) => ended.life))
       return this.#views(
@@ -114,26 +115,26 @@ export class HistoryQueries {
         all.filter(({ ended }) => ended.life === latest),
       )
     }
-    return this.#store.readPast(read, [])
+    return this.#store.readHistory(read, [])
   }
 
   /**
    * Returns a task's raw history entries from all generations, newest first. `instant` selects the entries of one run.
    */
-  pastOf(id: string, limit: number, instant?: number): Promise<readonly PastRun[]> {
-    return this.#store.readPast<readonly PastRun[]>(
+  entriesOf(id: string, limit: number, instant?: number): Promise<readonly HistoryRun[]> {
+    return this.#store.readHistory<readonly HistoryRun[]>(
       past => past.ofTask(this.#store.rangeOf(id), id, limit, instant),
       [],
     )
   }
 
-  viewsOf(runs: readonly PastRun[]): Promise<readonly RunView[]> {
-    return this.#store.readPast(past => this.#views(past, runs), [])
+  viewsOf(runs: readonly HistoryRun[]): Promise<readonly RunView[]> {
+    return this.#store.readHistory(past => this.#views(past, runs), [])
   }
 
   /** Returns the attempts and log lines that any node recorded for a run. */
-  notesOf(place: Parameters<PastReader['allNotesOf']>[0]): Promise<RunNotes | undefined> {
-    return this.#store.readPast<RunNotes | undefined>(past => past.allNotesOf(place), undefined)
+  notesOf(place: Parameters<HistoryReader['allNotesOf']>[0]): Promise<RunNotes | undefined> {
+    return this.#store.readHistory<RunNotes | undefined>(past => past.allNotesOf(place), undefined)
   }
 
   /** Returns the log lines of a task's finished runs, or of one run, oldest first. */
@@ -143,30 +144,30 @@ export class HistoryQueries {
     runs: number,
   ): Promise<ReadonlyArray<RunLine & { readonly run: string }>> {
     const range = this.#store.rangeOf(id)
-    const read = async (past: PastReader): Promise<Array<RunLine & { readonly run: string }>> => {
+    const read = async (past: HistoryReader): Promise<Array<RunLine & { readonly run: string }>> => {
       const all = await past.ofTask(range, id, instant === undefined ? runs : PAGE_MAX)
       const lines: Array<RunLine & { readonly run: string }> = []
       const seen = new Set<string>()
       for (const run of all) {
-        const { id: name } = pastView(run, undefined, undefined)
+        const { id: name } = historyRunView(run, undefined, undefined)
         if (seen.has(name) || (instant !== undefined && run.ended.run.instant !== instant)) continue
         seen.add(name)
-        const notes = await past.allNotesOf(placeOfPast(run.ended))
+        const notes = await past.allNotesOf(historyPositionOf(run.ended))
         for (const { at, line } of notes?.lines ?? []) lines.push({ run: name, at, line })
       }
       return lines.sort((a, b) => a.at - b.at)
     }
-    return this.#store.readPast(read, [])
+    return this.#store.readHistory(read, [])
   }
 }
 
 /** Builds a predicate for the filter. The time, state and node are checked elsewhere. */
-function fitting({ name, tag, task, key }: RunFilter): (run: PastRun) => boolean {
+function runPredicate({ name, tag, task, key }: RunFilter): (run: HistoryRun) => boolean {
   if ([name, tag, task, key].every(wanted => wanted === undefined)) return () => true
   const part = task?.toLowerCase()
   // Users often know a task by its key, so the `task` filter also matches keys.
-  const isNamed = task === undefined ? undefined : ofKey(task)
-  const isKeyed = key === undefined ? undefined : ofKey(key)
+  const isNamed = task === undefined ? undefined : keyPredicate(task)
+  const isKeyed = key === undefined ? undefined : keyPredicate(key)
   return ({ ended }) =>
     (name === undefined || ended.name === name) &&
     (part === undefined || ended.taskId.toLowerCase().includes(part) || isNamed?.(keyedOf(ended)) === true) &&
@@ -174,7 +175,7 @@ function fitting({ name, tag, task, key }: RunFilter): (run: PastRun) => boolean
     isKeyed?.(keyedOf(ended)) !== false
 }
 
-function keyedOf({ name, taskId: id, task }: PastRun['ended']): KeyedTask {
+function keyedOf({ name, taskId: id, task }: HistoryRun['ended']): KeyedTask {
   return { name, id, tenant: task?.definition.tenant }
 }
 
@@ -185,7 +186,7 @@ interface KeyedTask {
 }
 
 /** Builds a predicate that tests whether a task's ID was derived from this key. */
-export function ofKey(key: string): (task: KeyedTask) => boolean {
+export function keyPredicate(key: string): (task: KeyedTask) => boolean {
   const ids = new Map<string, readonly string[]>()
   return ({ name, id, tenant }) => {
     if (!id.startsWith('key-')) return false
@@ -203,7 +204,7 @@ export function ofKey(key: string): (task: KeyedTask) => boolean {
 const IDS_MAX = 10_000
 
 /** Matches a suffix of a node ID, a prefix of a store ID, or a node name. Worker names start with the node name. */
-function isNode({ node, worker }: RunView, wanted: string): boolean {
+function ranOnNode({ node, worker }: RunView, wanted: string): boolean {
   if (worker?.startsWith(`${wanted}/`) === true) return true
   return node !== undefined && (node.endsWith(wanted) || node.startsWith(wanted))
 }
@@ -218,9 +219,9 @@ export function newestFirst(a: RunCount, b: RunCount): number {
 }
 
 /** Returns a run's sort key for pagination, which is the same on every node. */
-export function placeOfView(run: RunView, rangeOf: (id: string) => number): Uint8Array {
+export function sortKeyOfRun(run: RunView, rangeOf: (id: string) => number): Uint8Array {
   const { endedAt, scheduledAt, task } = run
-  return placeKey({ endedAt: endedAt ?? 0, range: rangeOf(task), instant: scheduledAt, id: task })
+  return encodePosition({ endedAt: endedAt ?? 0, range: rangeOf(task), instant: scheduledAt, id: task })
 }
 
 export function cursorText(place: Uint8Array): string {
@@ -228,10 +229,10 @@ export function cursorText(place: Uint8Array): string {
 }
 
 /** Parses a history cursor. Throws INVALID. */
-export function cursorPlace(after: string): Uint8Array {
+export function parseHistoryCursor(after: string): Uint8Array {
   const place = /^[\w-]{24,400}$/.test(after) ? Uint8Array.from(Buffer.from(after, 'base64url')) : NO_PLACE
   try {
-    placeFrom(place)
+    decodePosition(place)
     return place
   } catch (cause) {
     if (!(cause instanceof CorruptBytes)) throw cause
@@ -246,14 +247,16 @@ export function cursorPlace(after: string): Uint8Array {
 const NO_PLACE = new Uint8Array(0)
 
 /** Handles another node's history sync request. Rejects with INVALID if the request is malformed. */
-export async function answerExchange(
-  copies: PastCopies,
-  past: PastRuns,
+export async function handleHistorySync(
+  copies: HistoryTransfer,
+  past: RunHistoryStore,
   request: CallRequest<'past-runs' | 'run-notes'>,
-): Promise<CallAnswers['past-runs' | 'run-notes']> {
+): Promise<CallResponses['past-runs' | 'run-notes']> {
   if (request.method === 'run-notes') {
-    const notes = readable(() => request.notes.map(notesFrom))
-    const runs = readable(() => copiedFrom({ runs: request.runs, starts: {}, counts: [], after: null }).runs)
+    const notes = tryDecode(() => request.notes.map(notesFrom))
+    const runs = tryDecode(
+      () => decodeHistoryPage({ runs: request.runs, starts: {}, counts: [], after: null }).runs,
+    )
     if (notes === undefined || runs === undefined)
       throw new CarillonError('INVALID', 'The attempt logs in the request are malformed.', { field: 'notes' })
     await past.adoptNotes(notes)
@@ -261,12 +264,12 @@ export async function answerExchange(
     return {}
   }
   const { ranges, since, after } = request
-  const place = after === undefined ? undefined : cursorPlace(after)
-  const page = await copies.give(rangesFrom(ranges), since, place)
+  const place = after === undefined ? undefined : parseHistoryCursor(after)
+  const page = await copies.servePage(decodeRangeSet(ranges), since, place)
   return { ...page, after: page.after === undefined ? null : cursorText(page.after) }
 }
 
-function notesFrom(notes: NotesText): WrittenNotes {
+function notesFrom(notes: EncodedNotes): WrittenNotes {
   const { range, key, value } = notes ?? {}
   if (typeof range !== 'number' || typeof key !== 'string' || typeof value !== 'string')
     throw new CorruptBytes('notes that can not be read')
@@ -282,18 +285,18 @@ function notesFrom(notes: NotesText): WrittenNotes {
 // entries.
 
 /** The number of a task's most recent history entries that are searched for a retry. */
-const LATEST = 1000
+const RETRY_SEARCH_MAX = 1000
 
 /** Returns for each run whether it is running again, has finished again, or belongs to a task that was recreated. */
 async function wereRetried(
   store: TaskStore<LiveRun>,
-  past: PastReader,
-  runs: readonly PastRun[],
+  past: HistoryReader,
+  runs: readonly HistoryRun[],
 ): Promise<readonly boolean[]> {
   const ids = [...new Set(runs.map(({ ended }) => ended.taskId))]
   const records = new Map<string, LiveRecord>()
   for (const record of await store.loadStored(ids)) if (record !== undefined) records.set(record.id, record)
-  const latest = new Map<string, readonly PastRun[]>()
+  const latest = new Map<string, readonly HistoryRun[]>()
   const answers: boolean[] = []
   for (const { ended } of runs) {
     const { taskId, range, life, run } = ended
@@ -302,7 +305,7 @@ async function wereRetried(
     if (record !== undefined && record.life > life) answers.push(true)
     else if (now !== undefined) answers.push(now.retryRound > run.retryRound || now.endedAt !== run.endedAt)
     else {
-      const others = latest.get(taskId) ?? (await past.ofTask(range, taskId, LATEST))
+      const others = latest.get(taskId) ?? (await past.ofTask(range, taskId, RETRY_SEARCH_MAX))
       latest.set(taskId, others)
       answers.push(others.some(other => isLater(other, ended)))
     }
@@ -311,7 +314,7 @@ async function wereRetried(
   return answers
 }
 
-function isLater({ ended }: PastRun, { life, run }: PastRun['ended']): boolean {
+function isLater({ ended }: HistoryRun, { life, run }: HistoryRun['ended']): boolean {
   if (ended.life !== life) return ended.life > life
   return ended.run.instant === run.instant && ended.run.endedAt > run.endedAt
 }
@@ -321,7 +324,7 @@ function isLater({ ended }: PastRun, { life, run }: PastRun['ended']): boolean {
 // A member that was unreachable recorded neither. Attempts are synced later (engine/mesh/peers/history-sync.ts), but
 // past owners never are. Missing data is therefore requested from the other replicas.
 
-interface NotedRunsParts {
+interface AttemptHistoryParts {
   readonly store: TaskStore<LiveRun>
   readonly history: HistoryQueries
   readonly now: () => number
@@ -330,17 +333,17 @@ interface NotedRunsParts {
 }
 
 /** `isWhole` is true if every node that may know more has responded. */
-type Noted = NotedRun & Pick<NotedElsewhere, 'isWhole'>
+type MergedAttempts = RunNotesReport & Pick<PeerRunNotes, 'isWhole'>
 
-export class NotedRuns {
-  readonly #parts: NotedRunsParts
+export class AttemptHistory {
+  readonly #parts: AttemptHistoryParts
 
-  constructor(parts: NotedRunsParts) {
+  constructor(parts: AttemptHistoryParts) {
     this.#parts = parts
   }
 
   /** Returns the locally recorded attempts and owner. */
-  async here(id: string, at: number): Promise<NotedRun> {
+  async here(id: string, at: number): Promise<RunNotesReport> {
     const { store, history } = this.#parts
     const notes = await history.notesOf({ range: store.rangeOf(id), instant: at, id })
     const attempts = (notes?.attempts ?? []).map(note => attemptView(note, at))
@@ -348,7 +351,7 @@ export class NotedRuns {
   }
 
   /** Also queries the other replicas if the owner is unknown or fewer than `count` attempts are recorded locally. */
-  async anywhere(id: string, at: number, count: number): Promise<Noted> {
+  async fromAllReplicas(id: string, at: number, count: number): Promise<MergedAttempts> {
     const here = await this.here(id, at)
     const mesh = this.#parts.mesh()
     const isAll = here.attempts.filter(isCounted).length >= count && here.ownerThen !== null
@@ -356,7 +359,7 @@ export class NotedRuns {
     const { answers, isWhole } = await mesh.others.noted(id, at)
     const all = [here, ...answers]
     return {
-      attempts: joinedAttempts(all.flatMap(({ attempts }) => attempts)),
+      attempts: mergeAttempts(all.flatMap(({ attempts }) => attempts)),
       ownerThen: all.find(({ ownerThen }) => ownerThen !== null)?.ownerThen ?? null,
       isWhole,
     }
@@ -364,7 +367,7 @@ export class NotedRuns {
 
   async #ownerThen(id: string, at: number): Promise<string | undefined> {
     const { store, mesh, now } = this.#parts
-    const { past } = store.history
+    const { runHistory: past } = store.history
     if (past === undefined || at > now()) return undefined
     return mesh() === undefined ? past.startNodes.node : past.owners.ownerAt(store.rangeOf(id), at)
   }
@@ -376,8 +379,8 @@ export function isCounted({ end }: AttemptView): boolean {
 }
 
 /** Validates another node's response. */
-export function isNotedRun(value: unknown): value is NotedRun {
-  const { attempts, ownerThen } = (value ?? {}) as Partial<NotedRun>
+export function isNotedRun(value: unknown): value is RunNotesReport {
+  const { attempts, ownerThen } = (value ?? {}) as Partial<RunNotesReport>
   const isOwner = ownerThen === null || typeof ownerThen === 'string'
   return isOwner && Array.isArray(attempts) && attempts.every(isAttemptView)
 }

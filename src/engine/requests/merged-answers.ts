@@ -5,18 +5,18 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { joinedHanging } from '../../model/task/hanging.ts'
-import { joinedHeld } from '../../model/task/held.ts'
+import { mergeHangingRuns } from '../../model/task/hanging.ts'
+import { mergeHeldRuns } from '../../model/task/held.ts'
 import { parseRunId } from '../../model/task/ids.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { LimitView, MeshView, RunView, StatusView, StoreTold, TaskView } from '../../model/task/views.ts'
-import type { KnownElsewhere, KnownTask } from '../../model/wire/calls.ts'
+import type { KnownTask, PeerTaskReports } from '../../model/wire/calls.ts'
 
 /** `open` means that the run has not finished, or that too few replicas responded to tell. */
-type End = RunView | 'open' | undefined
+type RemoteResult = RunView | 'open' | undefined
 
 /** Returns the result of a task or run according to the other replicas, or undefined if no replica knows it. */
-export function remoteEnd(id: string, { answers, isWhole }: KnownElsewhere): End {
+export function remoteResult(id: string, { answers, isWhole }: PeerTaskReports): RemoteResult {
   const runs = answers.flatMap(known => known.runs)
   const tasks = answers.flatMap(({ task }) => task ?? [])
   const found = parseRunId(id) === undefined ? endOfTask(tasks, runs) : endOfRun(id, tasks, runs)
@@ -24,14 +24,14 @@ export function remoteEnd(id: string, { answers, isWhole }: KnownElsewhere): End
 }
 
 /** Whether another replica has the task unfinished, or too few replicas responded to rule that out. */
-export function isOpenRemotely({ answers, isWhole }: KnownElsewhere): boolean {
+export function isOpenRemotely({ answers, isWhole }: PeerTaskReports): boolean {
   const runs = answers.flatMap(known => known.runs)
   const tasks = answers.flatMap(({ task }) => task ?? [])
   return (endOfTask(tasks, runs) ?? (isWhole ? undefined : 'open')) === 'open'
 }
 
 /** Merges the replicas' runs, newest first. Returns undefined if no replica knows the task. */
-export function runsElsewhere({ answers }: KnownElsewhere): readonly RunView[] | undefined {
+export function remoteRuns({ answers }: PeerTaskReports): readonly RunView[] | undefined {
   const byId = new Map<string, RunView>()
   for (const run of answers.flatMap(known => known.runs))
     if (!byId.has(run.id) || isRunEnd(run.state)) byId.set(run.id, run)
@@ -39,7 +39,7 @@ export function runsElsewhere({ answers }: KnownElsewhere): readonly RunView[] |
   return [...byId.values()].sort((a, b) => b.scheduledAt - a.scheduledAt)
 }
 
-function endOfRun(id: string, tasks: readonly TaskView[], runs: readonly RunView[]): End {
+function endOfRun(id: string, tasks: readonly TaskView[], runs: readonly RunView[]): RemoteResult {
   const same = runs.filter(run => run.id === id)
   const ended = same.find(run => isRunEnd(run.state))
   if (ended !== undefined || same.length > 0) return ended ?? 'open'
@@ -47,7 +47,7 @@ function endOfRun(id: string, tasks: readonly TaskView[], runs: readonly RunView
   return tasks.some(({ nextAt }) => nextAt !== null && nextAt <= instant) ? 'open' : undefined
 }
 
-function endOfTask(tasks: readonly TaskView[], runs: readonly RunView[]): End {
+function endOfTask(tasks: readonly TaskView[], runs: readonly RunView[]): RemoteResult {
   const ended = runs.filter(run => isRunEnd(run.state)).sort((a, b) => b.scheduledAt - a.scheduledAt)
   const [last] = ended
   const hasEnded = ({ schedule, state, nextAt, lastAt }: TaskView): boolean =>
@@ -81,7 +81,7 @@ export function mergedStatus(own: StatusView, others: readonly StatusView[]): St
   if (mesh === null) return own
   const all = [own, ...others]
   const meshes = all.flatMap(status => (status.mesh?.id === mesh.id ? status.mesh : []))
-  const most = (of: (ranges: MeshView['ranges']) => number): number =>
+  const maxOf = (of: (ranges: MeshView['ranges']) => number): number =>
     Math.max(...meshes.map(({ ranges }) => of(ranges)))
   const refusals = new Map(meshes.flatMap(each => each.refusals).map(each => [each.line, each]))
   const except = others.flatMap(({ freeze, store }) =>
@@ -91,27 +91,27 @@ export function mergedStatus(own: StatusView, others: readonly StatusView[]): St
     ...own,
     ...(own.freeze !== undefined && except.length > 0 ? { freeze: { ...own.freeze, except } } : {}),
     processes: all.flatMap(({ processes = [] }) => processes),
-    withoutWorker: waitingOf(all),
-    hanging: joinedHanging([...hanging, ...others.flatMap(status => status.hanging ?? [])]),
-    held: joinedHeld(all.flatMap(({ held = [] }) => held)),
-    limits: limitsOf(all),
+    withoutWorker: mergeWithoutWorker(all),
+    hanging: mergeHangingRuns([...hanging, ...others.flatMap(status => status.hanging ?? [])]),
+    held: mergeHeldRuns(all.flatMap(({ held = [] }) => held)),
+    limits: mergeLimits(all),
     mesh: {
       ...mesh,
       ranges: {
         ...mesh.ranges,
-        belowReplicas: most(ranges => ranges.belowReplicas),
-        belowQuorum: most(ranges => ranges.belowQuorum),
+        belowReplicas: maxOf(ranges => ranges.belowReplicas),
+        belowQuorum: maxOf(ranges => ranges.belowQuorum),
       },
       stores: mesh.stores.map(each => {
         const status = all.find(({ store }) => store === each.store)
-        return status === undefined ? each : { ...each, told: toldBy(status) }
+        return status === undefined ? each : { ...each, told: memberSummary(status) }
       }),
       refusals: [...refusals.values()].sort((a, b) => (a.line < b.line ? -1 : 1)),
     },
   }
 }
 
-function toldBy({ version, startedAt, runs, mesh, isStandIn }: StatusView): StoreTold {
+function memberSummary({ version, startedAt, runs, mesh, isStandIn }: StatusView): StoreTold {
   const { queued, running } = runs
   return {
     ...(version === undefined ? {} : { version }),
@@ -121,7 +121,7 @@ function toldBy({ version, startedAt, runs, mesh, isStandIn }: StatusView): Stor
 }
 
 /** Sums the runs that have no worker across all nodes, by handler. */
-function waitingOf(all: readonly StatusView[]): StatusView['withoutWorker'] {
+function mergeWithoutWorker(all: readonly StatusView[]): StatusView['withoutWorker'] {
   const waiting = new Map<string, number>()
   for (const { withoutWorker } of all)
     for (const each of withoutWorker) waiting.set(each.name, (waiting.get(each.name) ?? 0) + each.waiting)
@@ -129,7 +129,7 @@ function waitingOf(all: readonly StatusView[]): StatusView['withoutWorker'] {
 }
 
 /** Sums the usage of each limit, because each node counts only the runs of its own tasks. */
-function limitsOf(all: readonly StatusView[]): LimitView[] {
+function mergeLimits(all: readonly StatusView[]): LimitView[] {
   const limits = new Map<string, LimitView>()
   for (const each of all.flatMap(status => status.limits ?? [])) {
     const key = `${each.name} ${each.per ?? ''}`

@@ -6,32 +6,32 @@ import { parseRunId } from '../../model/task/ids.ts'
 import { isHiddenAsEnded, KEY_TTL_MS } from '../../model/task/pending.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { isRunEnd } from '../../model/task/states.ts'
-import { isOnlyRemembered } from '../../model/task/transitions.ts'
+import { isExhaustedTombstone } from '../../model/task/transitions.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
-import { type CallAnswers, rangesText, type TaskFilter } from '../../model/wire/calls.ts'
+import { type CallResponses, encodeRangeSet, type TaskFilter } from '../../model/wire/calls.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { EventReader } from '../events/events.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
 import { type TaskExceptions, withoutPastSkips } from '../runs/exceptions.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
-import { endedView, openView, taskView } from '../runs/views.ts'
+import { endedRunView, openRunView, taskView } from '../runs/views.ts'
 import type { RecordKey } from '../store/index-reader.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { hasCalendars } from './calendars.ts'
-import { type HistoryQueries, ofKey } from './history.ts'
-import { bytesOf, EndedTasks, listedView, type ToldTask, withLastRuns } from './task-lists.ts'
+import { type HistoryQueries, keyPredicate } from './history.ts'
+import { bytesOf, EndedTasks, type ListedTask, listedView, withLastRuns } from './task-lists.ts'
 
 const PAGE_MAX = 1000
 export const RUNS_MAX = 1000
 /**
  * The maximum number of tasks scanned for one response to another node. A longer scan would exceed the call's timeout.
  */
-const LOOKED_MAX = 50_000
+const SCANNED_TASKS_MAX = 50_000
 /**
  * A soft limit on the payloads and errors in one response. Even with one more task, the response stays far below the
  * message limit.
  */
-const ANSWER_BYTES_MAX = 4 * 1024 * 1024
+const RESPONSE_BYTES_MAX = 4 * 1024 * 1024
 /** The number of tasks loaded at a time from a list of IDs. */
 const LISTED_CHUNK = 100
 
@@ -46,42 +46,42 @@ export class Queries {
     this.#history = history
   }
 
-  async task(id: string): Promise<CallAnswers['task']> {
+  async task(id: string): Promise<CallResponses['task']> {
     const record = await this.#load(id)
     if (record === undefined) return { task: null }
     const { kept, life } = record
-    const told = {
+    const entry = {
       view: taskView(this.#store.visible(record), this.#store.node),
       kept: [...kept],
       life,
       times: record,
     }
-    const isThere = !isOnlyRemembered(record)
+    const exists = !isExhaustedTombstone(record)
     this.#store.release(record)
-    if (!isThere) return { task: null }
-    const [task = null] = await this.#withLastRuns([told])
+    if (!exists) return { task: null }
+    const [task = null] = await this.#withLastRuns([entry])
     return { task }
   }
 
   /** A page may end before `limit` if it grows large. Only a null `after` marks the last page. */
-  async tasks(filter: TaskFilter, after: string | undefined, limit: number): Promise<CallAnswers['tasks']> {
+  async tasks(filter: TaskFilter, after: string | undefined, limit: number): Promise<CallResponses['tasks']> {
     const max = Math.min(Math.max(1, limit), PAGE_MAX)
-    const tasks: ToldTask[] = []
-    const fits = fitting(filter)
+    const tasks: ListedTask[] = []
+    const matches = taskPredicate(filter)
     let bytes = 0
-    let at = after === undefined ? undefined : placeOf(after)
-    const listed = this.#idsIn(filter.state)
-    if (listed !== undefined) return this.#listed(listed, filter, at, max)
+    let at = after === undefined ? undefined : parseTaskCursor(after)
+    const listed = this.#idsInState(filter.state)
+    if (listed !== undefined) return this.#pageFromIds(listed, filter, at, max)
     const ended = new EndedTasks(this.#store, filter)
     for (;;) {
       const page = await this.#store.page(at, PAGE_MAX)
       const { found, end } = await ended.join(page.records, { after: at, end: page.end, range: undefined })
       for (const each of found) {
         const view = each.view()
-        if (!fits(view)) continue
+        if (!matches(view)) continue
         tasks.push({ view, kept: [...each.kept], life: each.life, times: each.times })
         bytes += each.bytes()
-        if (tasks.length >= max || bytes >= ANSWER_BYTES_MAX)
+        if (tasks.length >= max || bytes >= RESPONSE_BYTES_MAX)
           return { tasks: await this.#withLastRuns(tasks), after: cursorOf(each) }
       }
       if (end === undefined) return { tasks: await this.#withLastRuns(tasks), after: null }
@@ -94,24 +94,24 @@ export class Queries {
    * during the read is omitted. A long scan ends the page early, so that the caller does not time out.
    */
   async tasksOf(
-    asked: ReadonlySet<number>,
+    requested: ReadonlySet<number>,
     owns: (range: number) => boolean,
     filter: TaskFilter,
     after: string | undefined,
     limit: number,
-  ): Promise<CallAnswers['tasks']> {
-    const from = after === undefined ? undefined : placeOf(after)
-    const told = new Set([...asked].filter(range => range >= (from?.range ?? 0) && owns(range)))
+  ): Promise<CallResponses['tasks']> {
+    const from = after === undefined ? undefined : parseTaskCursor(after)
+    const covered = new Set([...requested].filter(range => range >= (from?.range ?? 0) && owns(range)))
     const max = Math.min(Math.max(1, limit), PAGE_MAX)
-    const ids = this.#idsIn(filter.state)
+    const ids = this.#idsInState(filter.state)
     const listed = ids === undefined ? undefined : this.#byRange(ids)
     const ended = new EndedTasks(this.#store, filter)
-    const tasks: ToldTask[] = []
-    const fits = fitting(filter)
+    const tasks: ListedTask[] = []
+    const matches = taskPredicate(filter)
     let bytes = 0
-    let looked = 0
-    for (const range of [...told].sort((a, b) => a - b)) {
-      const here: ToldTask[] = []
+    let scanned = 0
+    for (const range of [...covered].sort((a, b) => a - b)) {
+      const here: ListedTask[] = []
       let at: RecordKey | undefined = from?.range === range ? from : undefined
       for (;;) {
         const page: { records: LiveRecord[]; end: RecordKey | undefined } =
@@ -120,45 +120,45 @@ export class Queries {
             : await this.#listedPage(listed.get(range) ?? [], at)
         const { found, end } = await ended.join(page.records, { after: at, end: page.end, range })
         if (!owns(range)) break
-        looked += found.length
+        scanned += found.length
         let stop: RecordKey | undefined
         for (const each of found) {
           const view = each.view()
-          if (!fits(view)) continue
+          if (!matches(view)) continue
           here.push({ view, kept: [...each.kept], life: each.life, times: each.times })
           bytes += each.bytes()
-          if (tasks.length + here.length < max && bytes < ANSWER_BYTES_MAX) continue
+          if (tasks.length + here.length < max && bytes < RESPONSE_BYTES_MAX) continue
           stop = { range, id: each.id }
           break
         }
         if (listed !== undefined) for (const record of page.records) this.#store.release(record)
-        stop ??= looked >= LOOKED_MAX ? (end ?? { range, id: LAST_ID }) : undefined
+        stop ??= scanned >= SCANNED_TASKS_MAX ? (end ?? { range, id: LAST_ID }) : undefined
         if (stop !== undefined) {
           tasks.push(...here)
-          const ranges = rangesText([...told].filter(owns))
+          const ranges = encodeRangeSet([...covered].filter(owns))
           return { tasks: await this.#withLastRuns(tasks), after: cursorOf(stop), ranges }
         }
         if (end === undefined) break
         at = end
       }
       if (owns(range)) tasks.push(...here)
-      else told.delete(range)
+      else covered.delete(range)
     }
     // A range that was lost during the read stays omitted even if it came back, because tasks may have been missed.
-    const ranges = rangesText(told)
+    const ranges = encodeRangeSet(covered)
     return { tasks: await this.#withLastRuns(tasks), after: null, ranges }
   }
 
-  #withLastRuns(tasks: readonly ToldTask[]): Promise<TaskView[]> {
-    const told = (all: readonly ToldTask[]): Promise<TaskView[]> =>
+  #withLastRuns(tasks: readonly ListedTask[]): Promise<TaskView[]> {
+    const addLastRuns = (all: readonly ListedTask[]): Promise<TaskView[]> =>
       withLastRuns(this.#store, this.#history, all)
     return tasks.some(({ times }) => times?.definition.hasExtendedSchedule)
-      ? withNextRuns(this.#exceptions, tasks).then(told)
-      : told(tasks)
+      ? withNextRuns(this.#exceptions, tasks).then(addLastRuns)
+      : addLastRuns(tasks)
   }
 
   /** Returns the IDs of the tasks in a rare state, which avoids a full scan. Returns undefined for other states. */
-  #idsIn(state: TaskFilter['state']): ReadonlySet<string> | undefined {
+  #idsInState(state: TaskFilter['state']): ReadonlySet<string> | undefined {
     if (state === 'dead') return new Set(this.#store.history.dead())
     if (state !== 'running') return undefined
     const ids = new Set<string>()
@@ -198,7 +198,7 @@ export class Queries {
    * Lists a task's runs. Skipped periods appear only in the history, because existing callers treat every entry here as
    * a run.
    */
-  async runs(id: string, limit: number): Promise<CallAnswers['runs']> {
+  async runs(id: string, limit: number): Promise<CallResponses['runs']> {
     const record = await this.#load(id)
     const max = Math.min(Math.max(1, limit), RUNS_MAX)
     const open =
@@ -210,8 +210,8 @@ export class Queries {
             .reverse()
     const runs = open.map(run => this.#view(record as LiveRecord, run))
     const seen = new Set(runs.map(run => run.id))
-    const kept = (await this.#store.endedRuns(id, record, max)).map(endedView)
-    const life = record?.life ?? this.#store.lastLifeOf(id)
+    const kept = (await this.#store.endedRuns(id, record, max)).map(endedRunView)
+    const life = record?.life ?? this.#store.lastGenerationOf(id)
     // Prefer history entries, which have more detail. Runs that the history only counts appear briefly in the recent
     // results.
     const past = (await this.#history.ofTask(id, life, max)).filter(isRun)
@@ -244,31 +244,32 @@ export class Queries {
 
   /** Returns the result of a task or run, or undefined if it has not finished. Throws NOT_FOUND or NO_RESULT. */
   async result(id: string, position: LogPosition): Promise<RunView | undefined> {
-    const named = parseRunId(id)
-    const taskId = named?.taskId ?? id
+    const parsedRunId = parseRunId(id)
+    const taskId = parsedRunId?.taskId ?? id
     const record = await this.#load(taskId)
     // The caller waits until `position` is committed. A run that has left its record is already on all replicas.
     for (const run of (record ?? this.#store.stored(this.#store.rangeOf(taskId), taskId))?.runs ?? [])
-      if (named === undefined || run.instant === named.instant) position.addEnd(run)
-    if (named === undefined && record !== undefined) {
+      if (parsedRunId === undefined || run.instant === parsedRunId.instant) position.addEnd(run)
+    if (parsedRunId === undefined && record !== undefined) {
       if (record.nextAt !== Number.POSITIVE_INFINITY || record.hasOpenRun) return undefined
       const last = record.runs.at(-1)
       if (last !== undefined) return this.#view(record, last)
     }
-    if (named !== undefined && record !== undefined) {
-      const run = record.findRun(named.instant)
+    if (parsedRunId !== undefined && record !== undefined) {
+      const run = record.findRun(parsedRunId.instant)
       if (run !== undefined) return isRunEnd(run.state) ? this.#view(record, run) : undefined
-      if (record.nextAt <= named.instant) return undefined
+      if (record.nextAt <= parsedRunId.instant) return undefined
     }
-    const strict = record === undefined ? this.#strictEnd(taskId, named?.instant) : undefined
+    const strict = record === undefined ? this.#strictEnd(taskId, parsedRunId?.instant) : undefined
     // Compare the whole run ID, because it also identifies the generation.
-    if (strict !== undefined && (named === undefined || strict.id === id)) return strict
+    if (strict !== undefined && (parsedRunId === undefined || strict.id === id)) return strict
     const ended = await this.#store.endedRuns(taskId, record, RUNS_MAX)
-    const found = named === undefined ? ended[0] : ended.find(each => each.run.instant === named.instant)
-    if (found !== undefined) return endedView(found)
-    const all = await this.#history.ofTask(taskId, named?.life ?? record?.life, RUNS_MAX)
+    const found =
+      parsedRunId === undefined ? ended[0] : ended.find(each => each.run.instant === parsedRunId.instant)
+    if (found !== undefined) return endedRunView(found)
+    const all = await this.#history.ofTask(taskId, parsedRunId?.life ?? record?.life, RUNS_MAX)
     const past = all.filter(isRun)
-    const last = named === undefined ? past[0] : past.find(run => run.id === id)
+    const last = parsedRunId === undefined ? past[0] : past.find(run => run.id === id)
     if (last !== undefined) return last
     // A generated ID implies that the task once existed, so it gets NO_RESULT instead.
     if (record === undefined && rangePartOf(taskId) === 0) throw notFound(id)
@@ -286,30 +287,30 @@ export class Queries {
     return run !== undefined && isRunEnd(run.state) ? this.#view(record, run) : undefined
   }
 
-  async #listed(
+  async #pageFromIds(
     listed: ReadonlySet<string>,
     filter: TaskFilter,
     after: { id: string } | undefined,
     limit: number,
-  ): Promise<CallAnswers['tasks']> {
+  ): Promise<CallResponses['tasks']> {
     const ids = [...listed].filter(id => after === undefined || id > after.id).sort()
-    const tasks: ToldTask[] = []
-    const fits = fitting(filter)
+    const tasks: ListedTask[] = []
+    const matches = taskPredicate(filter)
     let bytes = 0
     let last: LiveRecord | undefined
     for (let from = 0; from < ids.length; from += LISTED_CHUNK) {
       for (const record of await this.#store.loadStored(ids.slice(from, from + LISTED_CHUNK))) {
         if (record === undefined) continue
         const view = listedView(this.#store, record, filter.whole === true)
-        const isFull = tasks.length >= limit || bytes >= ANSWER_BYTES_MAX
-        if (!isFull && fits(view)) {
+        const isFull = tasks.length >= limit || bytes >= RESPONSE_BYTES_MAX
+        if (!isFull && matches(view)) {
           tasks.push({ view, kept: [...record.kept], life: record.life })
           bytes += bytesOf(record, filter.whole === true)
           last = record
         }
         this.#store.release(record)
       }
-      if (last !== undefined && (tasks.length >= limit || bytes >= ANSWER_BYTES_MAX))
+      if (last !== undefined && (tasks.length >= limit || bytes >= RESPONSE_BYTES_MAX))
         return { tasks: await this.#withLastRuns(tasks), after: cursorOf(last) }
     }
     return { tasks: await this.#withLastRuns(tasks), after: null }
@@ -320,7 +321,7 @@ export class Queries {
   }
 
   #view(record: LiveRecord, run: LiveRun): RunView {
-    return openView(record, run, this.#store.node)
+    return openRunView(record, run, this.#store.node)
   }
 }
 
@@ -328,11 +329,11 @@ export class Queries {
  * Computes the real next run time of tasks with calendars or skips. Their stored `next` is only the time of the next
  * check (engine/runs/exceptions.ts).
  */
-export async function withNextRuns<T extends Pick<ToldTask, 'view' | 'times'>>(
+export async function withNextRuns<T extends Pick<ListedTask, 'view' | 'times'>>(
   exceptions: TaskExceptions,
   tasks: readonly T[],
 ): Promise<T[]> {
-  if (tasks.some(({ times }) => hasCalendars(times?.definition))) await exceptions.learn()
+  if (tasks.some(({ times }) => hasCalendars(times?.definition))) await exceptions.loadCalendars()
   return tasks.map(task => {
     const { view, times } = task
     if (times?.definition.hasExtendedSchedule !== true) return task
@@ -350,7 +351,7 @@ export function cursorOf({ range, id }: RecordKey): string {
 }
 
 /** Parses a task cursor. Throws INVALID. */
-export function placeOf(after: string): RecordKey {
+export function parseTaskCursor(after: string): RecordKey {
   const [, range, id] = /^(\d{1,5})\/(.{1,255})$/.exec(after) ?? []
   if (range === undefined || id === undefined) {
     throw new CarillonError(
@@ -386,14 +387,14 @@ function isRunning({ state }: Pick<RunView, 'state'>): boolean {
  * Whether a workflow run is waiting or blocked. The task's own state does not show this if the task is paused or
  * recurring.
  */
-function waits({ open }: TaskView): boolean {
+function hasWaitingWorkflow({ open }: TaskView): boolean {
   return open.some(
     ({ state, startedAt, held }) => (state === 'waiting' && startedAt !== null) || held !== undefined,
   )
 }
 
-function fitting({ state, name, tag, tenant, key, whole }: TaskFilter): (task: TaskView) => boolean {
-  const isKeyed = key === undefined ? undefined : ofKey(key)
+function taskPredicate({ state, name, tag, tenant, key, whole }: TaskFilter): (task: TaskView) => boolean {
+  const isKeyed = key === undefined ? undefined : keyPredicate(key)
   // Ended tasks keep their records for their keys. Released versions list those with a long `keyTtl`, and callers may depend on that.
   const isDone = (task: TaskView): boolean =>
     isHiddenAsEnded(task, { state, tag, key }) &&
@@ -402,7 +403,7 @@ function fitting({ state, name, tag, tenant, key, whole }: TaskFilter): (task: T
     (whole === true || !isDone(task)) &&
     (state === undefined ||
       task.state === state ||
-      (state === 'waiting' && waits(task)) ||
+      (state === 'waiting' && hasWaitingWorkflow(task)) ||
       (state === 'running' && task.open.some(isRunning))) &&
     (name === undefined || task.name === name) &&
     (tag === undefined || task.policy.tags.includes(tag)) &&
@@ -418,7 +419,7 @@ interface LogLine {
   readonly line: string
 }
 
-export class LogBook implements EventReader {
+export class RecentLogs implements EventReader {
   readonly #tasksMax: number
   readonly #linesMax: number
   /** Ordered from least to most recently written. */

@@ -9,7 +9,7 @@ import {
   type CallRequest,
   callOf,
   type EngineEvent,
-  isAboutTask,
+  isTaskRequest,
   type TaskFilter,
   type TaskRequest,
 } from '../../model/wire/calls.ts'
@@ -24,7 +24,7 @@ import type { TaskStore } from '../store/task-store.ts'
 import { NO_ROUND, type Round } from './call-order.ts'
 import type { Calls } from './calls.ts'
 import type { Responder } from './results.ts'
-import { type Results, type ScheduleCalls, type Scheduled, unsynced } from './schedule.ts'
+import { type Results, type ScheduleCalls, type Scheduled, withCommitError } from './schedule.ts'
 import type { Session, SessionHost } from './session.ts'
 
 /** Receives the responses to its calls. Usually a session. */
@@ -74,7 +74,7 @@ interface RequestRouterParts {
 export class RequestRouter implements SessionHost {
   readonly #parts: RequestRouterParts
   /** Responses that are delayed until the index has caught up with the journal. */
-  readonly #heldBack: Array<() => void> = []
+  readonly #delayedResponses: Array<() => void> = []
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
 
@@ -98,11 +98,11 @@ export class RequestRouter implements SessionHost {
   }
 
   call(session: Session, call: number, request: CallRequest): void {
-    const isOfNode = callOf(request.method)?.isLocal === true
-    if (session.options.remote === true && isOfNode) return session.refuse(call, notYours())
+    const isLocalOnly = callOf(request.method)?.isLocal === true
+    if (session.options.remote === true && isLocalOnly) return session.refuse(call, localOnlyError())
     const peers = this.#peersFor(session)
     if (peers === undefined) return this.callHere(session, call, request, session.round)
-    if (isAboutTask(request)) return peers.forwarder.call(session, call, request)
+    if (isTaskRequest(request)) return peers.forwarder.call(session, call, request)
     if (request.method === 'forget') {
       peers.forwarder.forget(session, request.call)
       return session.answer(call, {})
@@ -111,12 +111,12 @@ export class RequestRouter implements SessionHost {
     if (listed === undefined) return this.callHere(session, call, request, session.round)
     listed.then(
       page => session.answer(call, page),
-      (error: unknown) => this.#refuse(session, call, error),
+      (error: unknown) => this.#reject(session, call, error),
     )
   }
 
   /** Routes a call that the engine makes itself. */
-  ownCall(client: Client & Responder, call: number, request: TaskRequest): void {
+  internalCall(client: Client & Responder, call: number, request: TaskRequest): void {
     const peers = this.#parts.peers()
     if (peers === undefined) this.callHere(client, call, request, NO_ROUND)
     else peers.forwarder.call(client, call, request)
@@ -132,60 +132,65 @@ export class RequestRouter implements SessionHost {
   }
 
   received(): void {
-    this.#parts.ownership().noticeSleep()
+    this.#parts.ownership().detectSuspension()
   }
 
   // --- local execution
 
-  scheduleHere(definitions: readonly Definition[], mark: number, asker: BatchResponder, round: Round): void {
+  scheduleHere(
+    definitions: readonly Definition[],
+    mark: number,
+    responder: BatchResponder,
+    round: Round,
+  ): void {
     const { scheduleCalls, requestTurnEnd, failed } = this.#parts
     const scheduled = scheduleCalls.schedule(definitions, mark, round)
     if (!(scheduled instanceof Promise)) {
-      return this.#acknowledge(asker, scheduled, definitions.length)
+      return this.#acknowledge(responder, scheduled, definitions.length)
     }
     scheduled.then(
       scheduled => {
-        this.#acknowledge(asker, scheduled, definitions.length)
+        this.#acknowledge(responder, scheduled, definitions.length)
         requestTurnEnd()
       },
       (error: unknown) => failed(error),
     )
   }
 
-  callHere(asker: Responder, call: number, request: CallRequest, round: Round): void {
-    const refused = (error: unknown): void => this.#refuse(asker, call, error)
-    this.#parts.calls.answer(asker, call, request, round).catch(refused)
+  callHere(responder: Responder, call: number, request: CallRequest, round: Round): void {
+    const refused = (error: unknown): void => this.#reject(responder, call, error)
+    this.#parts.calls.handle(responder, call, request, round).catch(refused)
   }
 
   /** Rejects the call. An unexpected error or a storage failure also stops the engine. */
-  #refuse(asker: Responder, call: number, error: unknown): void {
+  #reject(responder: Responder, call: number, error: unknown): void {
     if (!isCarillonError(error) || error.code === 'STORE_FAILED') this.#parts.failed(error)
-    asker.refuse(call, error)
+    responder.refuse(call, error)
   }
 
   /** Sends the delayed responses at the end of a turn, if the index has caught up. */
-  tellHeldBack(): void {
-    if (this.#heldBack.length > 0 && !this.#parts.store.isBehind)
-      for (const tell of this.#heldBack.splice(0)) tell()
+  sendDelayedResponses(): void {
+    if (this.#delayedResponses.length > 0 && !this.#parts.store.isBehind)
+      for (const respond of this.#delayedResponses.splice(0)) respond()
   }
 
   #peersFor(session: Session): Peers | undefined {
     return session.options.direct === true ? undefined : this.#parts.peers()
   }
 
-  #acknowledge(asker: BatchResponder, { results, position }: Scheduled, count: number): void {
+  #acknowledge(responder: BatchResponder, { results, position }: Scheduled, count: number): void {
     const { store, commitLog, requestTurnEnd } = this.#parts
     const refused = results.filter(result => result instanceof CarillonError).length
     // Nothing was written, so respond without waiting for a commit that a full disk could block.
-    if (refused === count && position.strict.size === 0) asker.scheduled(results, 0)
+    if (refused === count && position.strict.size === 0) responder.scheduled(results, 0)
     else {
       commitLog().committed(position, (error, copies) => {
-        const told = error === undefined ? results : unsynced(results, count, error)
+        const finalResults = error === undefined ? results : withCommitError(results, count, error)
         // A deduplicated request may have no change to count, but this node has a copy.
-        const tell = (): void => asker.scheduled(told, Math.max(1, copies))
+        const respond = (): void => responder.scheduled(finalResults, Math.max(1, copies))
         // Delaying the response applies backpressure, because callers limit their calls in flight.
-        if (error === undefined && store.isBehind) this.#heldBack.push(tell)
-        else tell()
+        if (error === undefined && store.isBehind) this.#delayedResponses.push(respond)
+        else respond()
       })
     }
     requestTurnEnd()
@@ -204,7 +209,7 @@ function listing({ taskListing, historyListing }: Peers, request: CallRequest): 
   return undefined
 }
 
-function notYours(): CarillonError {
+function localOnlyError(): CarillonError {
   return new CarillonError(
     'CONFLICT',
     "A remote caller cannot close, drain or recover a node. Run the operation on the node's own machine.",
@@ -214,26 +219,26 @@ function notYours(): CarillonError {
 // --- Sending engine events to sessions. Remote sessions receive only the `stopped` event.
 
 /** Limits the events buffered for the first client. After long downtime, many tasks can report missed occurrences. */
-const UNTOLD_MAX = 1000
+const EARLY_EVENTS_MAX = 1000
 
 export class Subscribers implements EventReader {
   readonly #sessions = new Set<Session>()
-  #near: OwnedRanges | undefined
+  #ownedRanges: OwnedRanges | undefined
   /** Events recorded before the first local client attached. */
-  #untold: EngineEvent[] | undefined = []
+  #earlyEvents: EngineEvent[] | undefined = []
 
   add(session: Session): void {
     this.#sessions.add(session)
-    if (this.#near !== undefined) session.owned(this.#near)
+    if (this.#ownedRanges !== undefined) session.sendOwnedRanges(this.#ownedRanges)
     if (session.options.remote === true || session.options.onlyWorks === true) return
-    for (const event of this.#untold ?? []) session.event(event)
-    this.#untold = undefined
+    for (const event of this.#earlyEvents ?? []) session.event(event)
+    this.#earlyEvents = undefined
   }
 
   /** Announces the owned ranges, so that clients can generate IDs that need no forwarding. */
   owned(ranges: OwnedRanges): void {
-    this.#near = ranges
-    for (const session of this.#sessions) session.owned(ranges)
+    this.#ownedRanges = ranges
+    for (const session of this.#sessions) session.sendOwnedRanges(ranges)
   }
 
   remove(session: Session): void {
@@ -244,11 +249,12 @@ export class Subscribers implements EventReader {
   read(event: RecordedEvent): void {
     if (isInternal(event)) return
     if (event.type === 'stopped') return this.#close(event)
-    const ofRuns = event.type === 'run' || event.type === 'retry'
-    if (this.#untold !== undefined && this.#untold.length < UNTOLD_MAX && !ofRuns) this.#untold.push(event)
+    const isRunEvent = event.type === 'run' || event.type === 'retry'
+    if (this.#earlyEvents !== undefined && this.#earlyEvents.length < EARLY_EVENTS_MAX && !isRunEvent)
+      this.#earlyEvents.push(event)
     for (const session of this.#sessions) {
       const { connection } = session
-      if (!connection.isRemote && (!ofRuns || connection.wantsEvents)) session.event(event)
+      if (!connection.isRemote && (!isRunEvent || connection.wantsEvents)) session.event(event)
     }
   }
 

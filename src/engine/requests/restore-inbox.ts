@@ -4,7 +4,7 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { ByteReader, readable } from '../../lib/bytes.ts'
+import { ByteReader, tryDecode } from '../../lib/bytes.ts'
 import { isJson } from '../../lib/json.ts'
 import { Definition } from '../../model/task/definition.ts'
 import { writeNotice } from '../../model/task/notices.ts'
@@ -14,7 +14,7 @@ import type { CallRequest } from '../../model/wire/calls.ts'
 import { isHidden } from '../../model/wire/settings.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord } from '../runs/live-run.ts'
-import { stampOf, writeMark } from '../runs/when/marks.ts'
+import { encodeMarker, stampOf } from '../runs/when/marks.ts'
 
 const MESSAGES_MAX = 1000
 const ROUND_MAX = 2 ** 30
@@ -35,13 +35,13 @@ export function restoreInbox(
   if (when?.createdAt === definition.madeAt && (when.lastAt ?? NOT_YET) === lastAt)
     for (const [i, { from, at }] of when.completions.entries())
       messages.push(
-        writeMark(
+        encodeMarker(
           { kind: 'completed', to: id, from, stamp: stampOf(record), at },
           `${caller} ${n} ${i}`,
           now(),
         ),
       )
-  lifecycle.writer.writeWith({ record }, messages, () => undefined)
+  lifecycle.writer.writeWithFollowUps({ record }, messages, () => undefined)
   return { id }
 }
 
@@ -49,7 +49,7 @@ export function restoreInbox(
 function encodeNotice(notice: Notice, target: string, name: string, now: number): Uint8Array {
   const { content, at } = notice.kind === 'cancel' ? { content: undefined, at: now } : notice
   const bytes = writeNotice(notice.kind, target, name, now, content, at)
-  if (readable(() => new Definition(new ByteReader(bytes), bytes.length)) === undefined)
+  if (tryDecode(() => new Definition(new ByteReader(bytes), bytes.length)) === undefined)
     throw invalidInbox(target)
   return bytes
 }

@@ -14,16 +14,16 @@ import { isFollowUpId } from '../../model/task/derived-ids.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { NEVER, NONE_CLOSED, NOT_YET, TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
-import { isOver, maxOf, retryByHand } from '../../model/task/transitions.ts'
-import type { CallAnswers, CallRequest } from '../../model/wire/calls.ts'
+import { isTaskFinished, maxOccurrencesOf, retryManually } from '../../model/task/transitions.ts'
+import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import { isHidden } from '../../model/wire/settings.ts'
 import type { Events } from '../events/events.ts'
 import { type LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
-import { keepingDelay, withSkipsOf } from '../runs/replace-definition.ts'
+import { withExistingJitter, withSkipsOf } from '../runs/replace-definition.ts'
 import { decodeExport } from '../store/record-codec.ts'
 import { checkNewSchedule } from './calendars.ts'
-import { type CommandParts, passPause } from './change-tasks.ts'
+import { type CommandParts, skipPausedOccurrences } from './change-tasks.ts'
 
 type RestoreRequest = CallRequest<'restore'>
 
@@ -33,7 +33,7 @@ interface RestoreParts extends CommandParts {
 }
 
 interface Restored {
-  readonly answer: Omit<CallAnswers['restore'], 'copies'>
+  readonly answer: Omit<CallResponses['restore'], 'copies'>
   /** The record that was changed, if any. */
   readonly record: LiveRecord | undefined
 }
@@ -41,31 +41,37 @@ interface Restored {
 export function restore(
   parts: RestoreParts,
   request: RestoreRequest,
-  known: LiveRecord | undefined,
+  existing: LiveRecord | undefined,
 ): Restored {
   const { id } = request
   const given = definitionOf(request)
-  if (known !== undefined) {
+  if (existing !== undefined) {
     // Only `schedule` can move an id between committed and directly written changes.
-    if (parts.ownership.isShared && isStrict(known.definition.policy) !== isStrict(given.policy))
+    if (parts.ownership.isShared && isStrict(existing.definition.policy) !== isStrict(given.policy))
       return { answer: { id, status: 'known' }, record: undefined }
-    const failed = failedRun(known)
-    if (isOver(known) && failed?.steps !== undefined && given.policy.guarantee !== 'at-most-once') {
-      revive(parts, known, failed, given)
-      return { answer: { id, status: 'replaced' }, record: known }
+    const failed = failedRun(existing)
+    if (
+      isTaskFinished(existing) &&
+      failed?.steps !== undefined &&
+      given.policy.guarantee !== 'at-most-once'
+    ) {
+      revive(parts, existing, failed, given)
+      return { answer: { id, status: 'replaced' }, record: existing }
     }
     // Recreate a finished task here if it must be paused, so that it cannot run before the pause.
-    const isAnew = isOver(known) && request.paused === true && !given.ifAbsent
-    if (!isAnew) return { answer: { id, status: 'known' }, record: undefined }
+    const mustRecreate = isTaskFinished(existing) && request.paused === true && !given.ifAbsent
+    if (!mustRecreate) return { answer: { id, status: 'known' }, record: undefined }
   }
-  const record = parts.lifecycle.when.defines(given, known, () => create(parts, request, given, known))
+  const record = parts.lifecycle.when.defineWithSubscriptions(given, existing, () =>
+    create(parts, request, given, existing),
+  )
   return { answer: { id, status: 'created' }, record }
 }
 
 /** Decodes the request's definition. Throws INVALID. */
 export function definitionOf({ id, definition }: RestoreRequest): Definition {
   const bytes = Buffer.from(definition, 'base64')
-  const read = readable(() => new Definition(new ByteReader(bytes), bytes.length))
+  const read = decodeOrThrow(() => new Definition(new ByteReader(bytes), bytes.length))
   if (read.id === id && !isHidden(id)) return read
   throw new CarillonError(
     'INVALID',
@@ -77,35 +83,37 @@ export function definitionOf({ id, definition }: RestoreRequest): Definition {
 function create(
   parts: RestoreParts,
   { record: copy, paused, fired }: RestoreRequest,
-  asked: Definition,
-  known: LiveRecord | undefined,
+  requested: Definition,
+  existing: LiveRecord | undefined,
 ): LiveRecord {
   const { store, lifecycle, hlc, ownership, now } = parts
-  const { id } = asked
+  const { id } = requested
   const range = store.rangeOf(id)
-  const made = (record: LiveRecord, instant: number, manual: boolean): LiveRun =>
+  const createRun = (record: LiveRecord, instant: number, manual: boolean): LiveRun =>
     new LiveRun(record, instant, manual)
   const before =
-    copy === undefined ? undefined : readable(() => decodeExport(Buffer.from(copy, 'base64'), range, made))
+    copy === undefined
+      ? undefined
+      : decodeOrThrow(() => decodeExport(Buffer.from(copy, 'base64'), range, createRun))
   const original = before?.id === id ? before.definition : undefined
-  const given = original === undefined ? asked : keepingDelay(original, asked)
+  const given = original === undefined ? requested : withExistingJitter(original, requested)
   const isSame = original !== undefined && isSameTask(original, given)
   const definition = isSame ? original : before === undefined ? given : withSkipsOf(before, given)
   checkNewSchedule(lifecycle.exceptions, given)
-  const lifeBefore = store.lastLifeOf(id)
-  const isOnce = definition.isGenerated || isFollowUpId(id)
+  const previousGeneration = store.lastGenerationOf(id)
+  const isSingleUseId = definition.isGenerated || isFollowUpId(id)
   const life = Math.max(
     before?.life ?? Math.floor(definition.madeAt),
-    (lifeBefore ?? Number.NEGATIVE_INFINITY) + 1,
-    isOnce ? Number.NEGATIVE_INFINITY : ownership.lifeMin(range),
+    (previousGeneration ?? Number.NEGATIVE_INFINITY) + 1,
+    isSingleUseId ? Number.NEGATIVE_INFINITY : ownership.generationMin(range),
   )
-  const isFirst = lifeBefore === undefined && before?.firstLife !== false
+  const isFirst = previousGeneration === undefined && before?.firstLife !== false
   const record =
     before !== undefined && original !== undefined
       ? before
       : new TaskRecord<LiveRun>(id, range, life, isFirst, definition)
   const pausedAt = before?.pausedVersion?.hlc
-  Object.assign(record, { life, firstLife: isFirst, definition, ...OWN })
+  Object.assign(record, { life, firstLife: isFirst, definition, ...STORE_LOCAL_FIELDS })
   // An exported record keeps its timestamp, which preserves the order of FIFO tasks.
   if (record !== before) record.hlc = hlc()
   record.actor = store.actorOf(record)
@@ -116,10 +124,15 @@ function create(
   )
     reschedule(parts, record)
   // The pause was removed from the export. As on a resume, skip the occurrences of the pause.
-  else if (pausedAt !== undefined && paused !== true) passPause(lifecycle, record, Math.floor(now()))
-  const isCounted = maxOf(definition.schedule) < NEVER
+  else if (pausedAt !== undefined && paused !== true)
+    skipPausedOccurrences(lifecycle, record, Math.floor(now()))
+  const isCounted = maxOccurrencesOf(definition.schedule) < NEVER
   if (!isSame && definition.recurring && isCounted) record.fired = fired ?? 0
-  if (record.fired >= maxOf(definition.schedule) && definition.recurring && record.nextAt !== NEVER)
+  if (
+    record.fired >= maxOccurrencesOf(definition.schedule) &&
+    definition.recurring &&
+    record.nextAt !== NEVER
+  )
     throw new CarillonError(
       'INVALID',
       `Cannot restore task "${id}": all ${record.fired} of its occurrences have already run.`,
@@ -128,15 +141,15 @@ function create(
       },
     )
   for (const run of record.runs) Object.assign(run, { fence: 0, n: 0, journaledAttempts: run.attempt })
-  for (const { steps } of record.runs) steps?.unsay()
+  for (const { steps } of record.runs) steps?.markUnjournaled()
   if (paused === true) record.setPaused(true, pausedAt ?? hlc(), record.actor)
-  if (!isSame && !definition.recurring) keepPayload(record.runs.at(-1), definition)
+  if (!isSame && !definition.recurring) updateRunPayload(record.runs.at(-1), definition)
 
-  if (lifeBefore !== undefined) store.forgetEnd(record)
+  if (previousGeneration !== undefined) store.removeResult(record)
   store.created(record)
-  if (known !== undefined) lifecycle.disarm(known)
-  const failed = isOver(record) && !isSame ? failedRun(record) : undefined
-  if (failed !== undefined) driveAgain(record, failed, now())
+  if (existing !== undefined) lifecycle.disarm(existing)
+  const failed = isTaskFinished(record) && !isSame ? failedRun(record) : undefined
+  if (failed !== undefined) redrive(record, failed, now())
   // Listings look up the last run of a recurring task only if its record has changed since its definition.
   if (record.runs.length > 0 || record.paused || record.rev > 1 || definition.recurring)
     store.updated(record, {
@@ -146,14 +159,14 @@ function create(
     })
   for (const run of record.runs)
     if (isRunEnd(run.state) && record.tenure === undefined)
-      store.history.add(record, run, isOver(record), true)
+      store.history.add(record, run, isTaskFinished(record), true)
   lifecycle.reporter.taskCreated(record)
   lifecycle.adopt(record)
   return record
 }
 
 /** Resets the fields that were specific to the exporting store. */
-const OWN = {
+const STORE_LOCAL_FIELDS = {
   dots: [],
   definedN: 0,
   kept: [],
@@ -184,7 +197,7 @@ function reschedule({ lifecycle, now }: RestoreParts, record: LiveRecord): void 
       },
     )
   record.next = next
-  if (definition.hasExtendedSchedule) lifecycle.exceptions.begin(record, Math.floor(now()))
+  if (definition.hasExtendedSchedule) lifecycle.exceptions.startVersion(record, Math.floor(now()))
 }
 
 /** Retries a dead local task with its edited definition. Completed steps are not repeated. */
@@ -199,17 +212,17 @@ function revive(
     record.replace(given, next, hlc(), store.actorOf(record))
     record.fired = fired
     store.created(record)
-    keepPayload(run, given)
+    updateRunPayload(run, given)
   }
-  store.forgetEnd(record)
-  driveAgain(record, run, now())
+  store.removeResult(record)
+  redrive(record, run, now())
   store.updated(record, { times: true, runs: [run] })
   lifecycle.settle(record)
 }
 
 /** Retries the run immediately, or at the definition's time if that is in the future. */
-function driveAgain(record: LiveRecord, run: LiveRun, now: number): void {
-  retryByHand(record, run)
+function redrive(record: LiveRecord, run: LiveRun, now: number): void {
+  retryManually(record, run)
   const { at } = record.definition
   if (!(at > now)) return
   run.state = 'retrying'
@@ -221,7 +234,7 @@ function failedRun({ runs }: LiveRecord): LiveRun | undefined {
 }
 
 /** Applies an edited payload to a workflow run that has its own copy of the payload. */
-function keepPayload(run: LiveRun | undefined, { payload }: Definition): void {
+function updateRunPayload(run: LiveRun | undefined, { payload }: Definition): void {
   const own = run?.steps?.payload
   if (own !== undefined && Buffer.compare(own, payload) !== 0) run?.steps?.changePayload(payload.slice())
 }
@@ -238,7 +251,7 @@ function isSameTask(before: Definition, given: Definition): boolean {
     before.tenant === given.tenant &&
     ((throttleMs ?? backfill) === undefined ? before.keyTtlMs : 0) === given.keyTtlMs &&
     isSameSchedule(before, given) &&
-    isAlike(policy, given.policy) &&
+    haveSameFields(policy, given.policy) &&
     Buffer.compare(before.payload, given.payload) === 0
   )
 }
@@ -249,12 +262,12 @@ function isSameSchedule(before: Definition, given: Definition): boolean {
     { ...before.schedule, skips: undefined },
     { ...given.schedule, skips: undefined },
   ]
-  const isOfBefore = a.kind === 'cron' && a.dst.gap === 'auto' && a.dst.overlap === 'auto'
-  return isOfBefore ? isAlike({ ...a, dst: null }, { ...b, dst: null }) : isAlike(a, b)
+  const hasLegacyDst = a.kind === 'cron' && a.dst.gap === 'auto' && a.dst.overlap === 'auto'
+  return hasLegacyDst ? haveSameFields({ ...a, dst: null }, { ...b, dst: null }) : haveSameFields(a, b)
 }
 
 /** Compares two objects, ignoring the order of their fields. */
-function isAlike(a: object, b: object): boolean {
+function haveSameFields(a: object, b: object): boolean {
   const [one, other] = [a, b].map(
     each => new Map(Object.entries(each).filter(([, value]) => value !== undefined)),
   )
@@ -265,7 +278,7 @@ function isAlike(a: object, b: object): boolean {
 }
 
 /** Converts a decoding failure into an INVALID error. */
-function readable<T>(read: () => T): T {
+function decodeOrThrow<T>(read: () => T): T {
   try {
     return read()
   } catch (error) {

@@ -10,8 +10,8 @@ import type { Definition } from '../../model/task/definition.ts'
 import { parsedPayload, taskLabel } from '../../model/task/task-label.ts'
 import type { RunView } from '../../model/task/views.ts'
 import type { MeshCalls } from '../../model/wire/calls.ts'
-import type { FailureReader, TroubledTask } from '../events/events.ts'
-import { messageOf } from '../runs/attempt-log.ts'
+import type { FailureReader, ProblemTask } from '../events/events.ts'
+import { errorMessageOf } from '../runs/attempt-log.ts'
 import { LateEvents, type LateEventsParts, type LogPosition } from '../runs/commit-log.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
@@ -20,7 +20,7 @@ import { runView } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { NO_ROUND, type Round, type TaskOrder } from './call-order.ts'
 import { idOf } from './change-tasks.ts'
-import { notReplicatedYet, remoteEnd } from './merged-answers.ts'
+import { notReplicatedYet, remoteResult } from './merged-answers.ts'
 import type { Queries } from './queries.ts'
 
 /** Receives the response to a call. It is a session or the forwarder. */
@@ -45,13 +45,13 @@ interface ResultCallsParts extends LateEventsParts {
 export class ResultCalls {
   readonly #parts: ResultCallsParts
   readonly #waiters: ResultWaiters<Responder>
-  readonly #failures: Failures
+  readonly #failures: FailureThrottle
   readonly #lateEvents: LateEvents
 
   constructor(waitersMax: number, parts: ResultCallsParts) {
     this.#parts = parts
     this.#waiters = new ResultWaiters(waitersMax)
-    this.#failures = new Failures(parts.now)
+    this.#failures = new FailureThrottle(parts.now)
     this.#lateEvents = new LateEvents(parts)
   }
 
@@ -61,21 +61,22 @@ export class ResultCalls {
    */
   ended(record: LiveRecord, run: LiveRun, isInherited: boolean): void {
     const { events, store } = this.#parts
-    if (events.troubles !== undefined) tellTrouble(events.troubles, record, run)
+    if (events.failureReader !== undefined) reportFailure(events.failureReader, record, run)
     if (!isInherited || store.mesh.drafts.undecided.takeEnd(record.range, run))
       return this.#announce(record, run)
     // The proposing process may have crashed, so report a possible gap in the events.
-    events.watcher?.lost(record.definition.name)
-    this.#answerWaiters(record, run)
+    events.watcher?.countDropped(record.definition.name)
+    this.#resolveWaiters(record, run)
   }
 
   /** Emits a finished run's events and responds to its waiters, once the outcome is committed. */
   #announce(record: LiveRecord, run: LiveRun): void {
     const { events } = this.#parts
     const { wantsRuns, watcher } = events
-    const tell = watcher?.wants(record.definition.name) === true ? watcher.ended(record, run) : undefined
+    const notifyWatcher =
+      watcher?.wants(record.definition.name) === true ? watcher.ended(record, run) : undefined
     const failures = run.state === 'failed' ? this.#failures.add(record.definition.name) : 0
-    const isEvent = wantsRuns || failures > 0 || tell !== undefined
+    const isEvent = wantsRuns || failures > 0 || notifyWatcher !== undefined
     if (!isEvent && this.#waiters.size === 0) return
     const runId = this.#parts.lifecycle.runId(run)
     const waiters = [...this.#waiters.take(runId), ...this.#waiters.take(record.id)]
@@ -85,8 +86,8 @@ export class ResultCalls {
     const commitLog = this.#parts.commitLog()
     const position = commitLog.position(record)
 
-    const told = (): void => {
-      tell?.()
+    const emitEvents = (): void => {
+      notifyWatcher?.()
       if (wantsRuns) events.record({ type: 'run', run: view })
       if (failures > 0) events.record({ type: 'failing', run: view, count: failures })
     }
@@ -96,21 +97,21 @@ export class ResultCalls {
       if (error?.code === 'STORE_FAILED') return
       if (error !== undefined) {
         for (const { owner, call } of waiters) owner.refuse(call, error)
-        if (isEvent) this.#lateEvents.wait(view.name, position, error, told)
+        if (isEvent) this.#lateEvents.wait(view.name, position, error, emitEvents)
         return
       }
       for (const { owner, call } of waiters) owner.answer(call, { run: view })
-      told()
+      emitEvents()
     })
   }
 
   /** Handles an outcome that was replicated from another node. */
   endedElsewhere(record: LiveRecord, run: LiveRun): void {
     if (this.#parts.store.mesh.drafts.undecided.takeEnd(record.range, run)) this.#announce(record, run)
-    else this.#answerWaiters(record, run)
+    else this.#resolveWaiters(record, run)
   }
 
-  #answerWaiters(record: LiveRecord, run: LiveRun): void {
+  #resolveWaiters(record: LiveRecord, run: LiveRun): void {
     if (this.#waiters.size === 0) return
     const runId = this.#parts.lifecycle.runId(run)
     const waiters = [...this.#waiters.take(runId), ...this.#waiters.take(record.id)]
@@ -143,49 +144,49 @@ export class ResultCalls {
     const { store, ownership } = this.#parts
     const rangeOf = (key: string): number => store.rangeOf(idOf(key))
     for (const { key, waiters } of this.#waiters.takeAll(key => ranges.has(rangeOf(key)))) {
-      const error = ownership().refusal(rangeOf(key)) ?? gone(key)
+      const error = ownership().rejection(rangeOf(key)) ?? movedError(key)
       for (const { owner, call } of waiters) owner.refuse(call, error)
     }
   }
 
   /** Cancels one wait, or all of the client's waits if `call` is omitted. */
-  forget(asker: Responder, call?: number): void {
-    this.#waiters.remove(asker, call)
+  forget(responder: Responder, call?: number): void {
+    this.#waiters.remove(responder, call)
   }
 
   /** Responds with the result of a task or run. Without `wait`, an unfinished run gets `run: null`. */
-  async answer(asker: Responder, call: number, id: string, wait: boolean, round: Round): Promise<void> {
+  async answer(responder: Responder, call: number, id: string, wait: boolean, round: Round): Promise<void> {
     this.#parts.check(id, round)
     // The caller may have proposed a new generation of the task. The end of the previous one is not what it waits for.
     const decided = (): Promise<unknown> | undefined => this.#parts.store.decided(idOf(id))
     const proposed = decided()
     if (proposed !== undefined) await proposed
     // Register before the lookup, because the run may finish or the caller may cancel during the read.
-    if (wait) this.#waiters.add(id, { owner: asker, call })
+    if (wait) this.#waiters.add(id, { owner: responder, call })
     const position = this.#parts.commitLog().position()
-    const findEnd = (): Promise<RunView | undefined> => this.#endOf(id, wait, position)
+    const findEnd = (): Promise<RunView | undefined> => this.#findResult(id, wait, position)
     try {
       const run = await this.#parts.order.after(
         [{ id: idOf(id) }],
         () => (proposed ?? decided())?.then(findEnd) ?? findEnd(),
       )
       this.#parts.check(id, round)
-      if (!wait && run === undefined) asker.answer(call, { run: null })
-      else if (run !== undefined && (!wait || this.#waiters.remove(asker, call)))
-        this.#answerEnd(asker, call, run, position)
+      if (!wait && run === undefined) responder.answer(call, { run: null })
+      else if (run !== undefined && (!wait || this.#waiters.remove(responder, call)))
+        this.#respondAfterCommit(responder, call, run, position)
     } catch (error) {
-      if (!wait || this.#waiters.remove(asker, call)) throw error
+      if (!wait || this.#waiters.remove(responder, call)) throw error
     }
   }
 
   /** Looks up the result locally, and then on the other replicas. Returns undefined if the run has not finished. */
-  async #endOf(id: string, wait: boolean, position: LogPosition): Promise<RunView | undefined> {
+  async #findResult(id: string, wait: boolean, position: LogPosition): Promise<RunView | undefined> {
     try {
       return await this.#parts.queries.result(id, position)
     } catch (error) {
       const mesh = this.#parts.mesh()
       if (mesh === undefined || !isCarillonError(error)) throw error
-      const end = remoteEnd(id, await mesh.others.known(idOf(id)))
+      const end = remoteResult(id, await mesh.others.known(idOf(id)))
       if (end !== 'open' && end !== undefined) return end
       if (end === undefined || error.code !== 'NOT_FOUND') throw error
       if (wait) throw notReplicatedYet(id)
@@ -193,16 +194,16 @@ export class ResultCalls {
     }
   }
 
-  #answerEnd(asker: Responder, call: number, view: RunView, position: LogPosition): void {
+  #respondAfterCommit(responder: Responder, call: number, view: RunView, position: LogPosition): void {
     this.#parts.commitLog().committed(position, error => {
-      if (error === undefined) asker.answer(call, { run: view })
-      else asker.refuse(call, error)
+      if (error === undefined) responder.answer(call, { run: view })
+      else responder.refuse(call, error)
     })
     this.#parts.requestTurnEnd()
   }
 }
 
-function gone(key: string): CarillonError {
+function movedError(key: string): CarillonError {
   return new CarillonError('NOT_OWNER', `"${key}" has just moved to another node. Retry the call.`)
 }
 
@@ -250,7 +251,7 @@ export class ResultWaiters<Owner extends object = object> {
   /** Removes and returns the waiters for a key. */
   take(key: string): readonly Waiter<Owner>[] {
     const waiters = this.#byKey.get(key)
-    if (waiters === undefined) return NOBODY
+    if (waiters === undefined) return NO_WAITERS
     this.#byKey.delete(key)
     this.#count -= waiters.size
     for (const { owner, call } of waiters) this.#forget(owner, call)
@@ -259,9 +260,9 @@ export class ResultWaiters<Owner extends object = object> {
 
   /** Removes and returns the waiters for all matching keys. */
   takeAll(
-    fits: (key: string) => boolean,
+    matches: (key: string) => boolean,
   ): ReadonlyArray<{ readonly key: string; readonly waiters: readonly Waiter<Owner>[] }> {
-    return [...this.#byKey.keys()].filter(fits).map(key => ({ key, waiters: this.take(key) }))
+    return [...this.#byKey.keys()].filter(matches).map(key => ({ key, waiters: this.take(key) }))
   }
 
   /** Removes one or all of a client's waits. Returns false if there were none. */
@@ -287,26 +288,26 @@ export class ResultWaiters<Owner extends object = object> {
   }
 }
 
-const NOBODY: readonly never[] = Object.freeze([])
+const NO_WAITERS: readonly never[] = Object.freeze([])
 
 // --- Throttling of failure reports
 //
 // A handler's first permanent failure is reported immediately. Further failures within a minute are only counted, and
 // are included in the next report.
 
-export const PAUSE_MS = 60_000
+export const REPORT_INTERVAL_MS = 60_000
 /** Beyond this many handlers, the least recently reported handler is evicted. */
 const NAMES_MAX = 1000
 
-interface Told {
+interface LastReport {
   at: number
   /** The number of failures since the last report. */
-  more: number
+  suppressed: number
 }
 
-export class Failures {
+export class FailureThrottle {
   readonly #now: () => number
-  readonly #names = new Map<string, Told>()
+  readonly #names = new Map<string, LastReport>()
 
   constructor(now: () => number) {
     this.#now = now
@@ -315,25 +316,25 @@ export class Failures {
   /** Records a failure. Returns the number of failures to report now, or 0 if the report is suppressed. */
   add(name: string): number {
     const now = this.#now()
-    const told = this.#names.get(name)
-    if (told !== undefined && Math.abs(now - told.at) < PAUSE_MS) {
-      told.more++
+    const lastReport = this.#names.get(name)
+    if (lastReport !== undefined && Math.abs(now - lastReport.at) < REPORT_INTERVAL_MS) {
+      lastReport.suppressed++
       return 0
     }
     this.#names.delete(name)
-    this.#names.set(name, { at: now, more: 0 })
+    this.#names.set(name, { at: now, suppressed: 0 })
     if (this.#names.size > NAMES_MAX) this.#names.delete(this.#names.keys().next().value as string)
-    return 1 + (told?.more ?? 0)
+    return 1 + (lastReport?.suppressed ?? 0)
   }
 }
 
 /** Reports a failed run to the alerts, which track each task separately. */
-function tellTrouble(troubles: FailureReader, { id, definition }: LiveRecord, run: LiveRun): void {
+function reportFailure(troubles: FailureReader, { id, definition }: LiveRecord, run: LiveRun): void {
   if (run.state !== 'failed' && run.state !== 'unknown') return
-  troubles.failed(troubledTask(id, definition), run.attempt, messageOf(run.body) ?? '')
+  troubles.failed(alertTaskOf(id, definition), run.attempt, errorMessageOf(run.body) ?? '')
 }
 
-export function troubledTask(id: string, { name, recurring, payload }: Definition): TroubledTask {
+export function alertTaskOf(id: string, { name, recurring, payload }: Definition): ProblemTask {
   const label = (): string => taskLabel({ id, name, payload: parsedPayload(payload) })
   return { id, handler: name, recurring, label }
 }

@@ -8,7 +8,7 @@ import type { TaskStore } from '../store/task-store.ts'
 import type { HistoryQueries } from './history.ts'
 
 /** The maximum number of history entries to read. A run gains an entry with each manual retry. */
-const ENDS_MAX = 100
+const HISTORY_ENTRIES_MAX = 100
 
 /** `id` is a run id, or the task's id for its latest failed run. */
 export async function reviveFailedRun(
@@ -18,10 +18,10 @@ export async function reviveFailedRun(
   id: string,
 ): Promise<void> {
   const instant = parseRunId(id)?.instant
-  const kept = await store.endedRuns(record.id, record, Number.POSITIVE_INFINITY)
+  const recent = await store.endedRuns(record.id, record, Number.POSITIVE_INFINITY)
   const failed =
-    kept.find(({ run }) => (instant === undefined ? run.state === 'failed' : run.instant === instant)) ??
-    (instant === undefined ? undefined : await pastRun(history, record, instant))
+    recent.find(({ run }) => (instant === undefined ? run.state === 'failed' : run.instant === instant)) ??
+    (instant === undefined ? undefined : await findInHistory(history, record, instant))
   if (failed === undefined || record.gone || record.findRun(failed.run.instant) !== undefined) return
   if (instant === undefined && record.runs.some(run => run.state === 'failed')) return
   const { run } = failed
@@ -36,17 +36,17 @@ export async function reviveFailedRun(
   if (run.state === 'failed' && run.steps !== undefined && run.steps.version > 0) {
     revived.steps = new Steps()
     revived.steps.merge(run.steps)
-    revived.steps.unsay()
+    revived.steps.markUnjournaled()
   }
   record.addRun(revived)
 }
 
 /** Finds a run's latest outcome in the history, which outlasts the task's recent results. */
-async function pastRun(
+async function findInHistory(
   history: HistoryQueries,
   { id, life }: LiveRecord,
   instant: number,
 ): Promise<EndedRun | undefined> {
-  const ends = await history.pastOf(id, ENDS_MAX, instant)
+  const ends = await history.entriesOf(id, HISTORY_ENTRIES_MAX, instant)
   return ends.find(({ ended }) => ended.life === life)?.ended
 }

@@ -11,11 +11,11 @@ import { inquiriesFor } from '../../model/task/notices.ts'
 import type { Policy } from '../../model/task/policy.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
-import { isPast } from '../../model/task/schedule/recurrence.ts'
+import { hasScheduleEnded } from '../../model/task/schedule/recurrence.ts'
 import type { Recurring } from '../../model/task/schedule/schedule.ts'
 import { keyPart } from '../../model/task/staged.ts'
 import { distinctGeneration } from '../../model/task/strict-precedence.ts'
-import { firedUnder, maxOf } from '../../model/task/transitions.ts'
+import { carriedOccurrenceCount, maxOccurrencesOf } from '../../model/task/transitions.ts'
 import type { ScheduleStatus } from '../../model/wire/frame.ts'
 import { FOLLOW_UPS_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
@@ -24,7 +24,7 @@ import type { EngineContext } from '../runs/context.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { OwnedTask } from '../runs/ownership.ts'
-import { isSameButSkips, keepingDelay, replaceTask } from '../runs/replace-definition.ts'
+import { isSameIgnoringSkips, replaceTask, withExistingJitter } from '../runs/replace-definition.ts'
 import { receiptIdOf, writeReceipt } from '../runs/strict/receipts.ts'
 import type { KnownRequest } from '../store/request-log.ts'
 import { stage } from '../store/staged-records.ts'
@@ -66,7 +66,7 @@ export class ScheduleCalls {
       await this.#parts.lifecycle.exceptions.calendars.refresh()
     } catch (error) {
       if (!isCarillonError(error)) throw error
-      return this.#refuse(definitions, definitions[0]!.caller, round, error)
+      return this.#rejectBatch(definitions, definitions[0]!.caller, round, error)
     }
     return this.#schedule(definitions, mark, round)
   }
@@ -79,24 +79,24 @@ export class ScheduleCalls {
     const at = now()
     store.requests.raiseMark(caller, mark, at)
     const refusal = this.#parts.refusal()
-    if (refusal !== undefined) return this.#refuse(definitions, caller, round, refusal)
+    if (refusal !== undefined) return this.#rejectBatch(definitions, caller, round, refusal)
     const isUnknown = ({ isGenerated, id }: Definition): boolean =>
       !isGenerated && store.peek(id) === undefined
-    if (!definitions.some(isUnknown)) return this.#all(definitions, caller, at, round)
+    if (!definitions.some(isUnknown)) return this.#scheduleAll(definitions, caller, at, round)
     // Include the records that are in memory. They could be evicted during the read and would then look new.
     const ids = definitions.filter(({ isGenerated }) => !isGenerated).map(({ id }) => id)
     return store.load(ids).then(
-      () => this.#all(definitions, caller, at, round),
+      () => this.#scheduleAll(definitions, caller, at, round),
       (error: unknown) => {
         if (isCarillonError(error, 'STORE_UNREACHABLE'))
-          return this.#refuse(definitions, caller, round, error)
+          return this.#rejectBatch(definitions, caller, round, error)
         throw error
       },
     )
   }
 
   /** Rejects a batch, except for repeated requests. Those were already accepted and get their original result. */
-  #refuse(
+  #rejectBatch(
     definitions: readonly Definition[],
     caller: string,
     round: Round,
@@ -105,16 +105,16 @@ export class ScheduleCalls {
     const { store, commitLog } = this.#parts
     const position = commitLog().position()
     const results = definitions.map(definition =>
-      this.#known(definition, false) === undefined
-        ? round.change(store.rangeOf(definition.id), refusal)
-        : this.#one(definition, caller, round, position),
+      this.#findRequest(definition, false) === undefined
+        ? round.checkChange(store.rangeOf(definition.id), refusal)
+        : this.#scheduleOne(definition, caller, round, position),
     )
     return { results, position }
   }
 
-  #all(definitions: readonly Definition[], caller: string, at: number, round: Round): Scheduled {
+  #scheduleAll(definitions: readonly Definition[], caller: string, at: number, round: Round): Scheduled {
     const { ownership, commitLog } = this.#parts
-    const noQuorum = ownership().quorumRefusal()
+    const noQuorum = ownership().quorumRejection()
     const position = commitLog().position()
     const { isShared } = ownership()
     const { requests } = this.#parts.store
@@ -125,7 +125,7 @@ export class ScheduleCalls {
     for (let i = 0; i < definitions.length; i++) {
       const definition = definitions[i] as Definition
       const n = definition.requestNumber
-      const result = this.#one(definition, caller, round, position, noQuorum)
+      const result = this.#scheduleOne(definition, caller, round, position, noQuorum)
       if (result !== undefined) {
         results ??= new Array<ScheduleResult | undefined>(definitions.length).fill(undefined)
         results[i] = result
@@ -142,14 +142,14 @@ export class ScheduleCalls {
       }
     }
     if (from >= 0) requests.add(caller, from, to, at, answer)
-    return { results: results ?? NOTHING_SPECIAL, position }
+    return { results: results ?? ALL_CREATED, position }
   }
 
   /**
    * Schedules one task, and returns undefined if it was created. Adds the changes that the response depends on to
    * `position`.
    */
-  #one(
+  #scheduleOne(
     definition: Definition,
     caller: string,
     round: Round,
@@ -161,16 +161,16 @@ export class ScheduleCalls {
       const task = ownership().isShared ? this.#subjectOf(definition) : undefined
       if (task !== undefined) {
         const isEarly = !definition.isGenerated && store.isBeingCreated(definition.id)
-        const refusal = round.change(
+        const refusal = round.checkChange(
           task.range,
-          ownership().refusalOf(task) ?? (isEarly ? notCommitted('stalled') : undefined),
+          ownership().rejectionOf(task) ?? (isEarly ? notCommitted('stalled') : undefined),
         )
         if (refusal !== undefined) return refusal
         position.addStrict(task)
       }
       const known = store.requests.find(caller, definition.requestNumber, definition.madeAt, now())
       if (known === undefined && noQuorum !== undefined)
-        return round.change(store.rangeOf(definition.id), noQuorum)
+        return round.checkChange(store.rangeOf(definition.id), noQuorum)
       if (known === undefined && task !== undefined && task.definition !== definition)
         return store.mesh.drafts.together(task, () => this.#define(definition, position))
       if (known === undefined) return this.#define(definition, position)
@@ -222,13 +222,13 @@ export class ScheduleCalls {
       return undefined
     }
     // The request ID derives from the run ID, so the follow-ups of a repeated attempt are deduplicated.
-    const waits = store.rangeOf(definition.id) !== source
-    if (this.#known(definition, waits) !== undefined) return this.#inquire(definition, source)
-    if (waits) {
+    const isForOutbox = store.rangeOf(definition.id) !== source
+    if (this.#findRequest(definition, isForOutbox) !== undefined) return this.#inquire(definition, source)
+    if (isForOutbox) {
       for (const { id } of store.outboxOf(source)) if (id === definition.id) return undefined
-      return this.#make(definition, source, 0, true)
+      return this.#createRecord(definition, source, 0, true)
     }
-    if (this.#isMade(definition.id)) return this.#inquire(definition, source)
+    if (this.#wasCreated(definition.id)) return this.#inquire(definition, source)
     const { isProposing, isBypassed } = store.mesh.drafts
     if (isProposing || isBypassed || !isStrict(definition.policy)) this.#create(definition)
     else {
@@ -253,20 +253,20 @@ export class ScheduleCalls {
    * Detects a duplicate after its request ID has expired. A finished follow-up is never recreated, because that could
    * repeat endlessly during a long partition.
    */
-  #isMade(id: string): boolean {
+  #wasCreated(id: string): boolean {
     const { store } = this.#parts
-    return store.inMemory(id) !== undefined || (isFollowUpId(id) && store.lastLifeOf(id) !== undefined)
+    return store.inMemory(id) !== undefined || (isFollowUpId(id) && store.lastGenerationOf(id) !== undefined)
   }
 
   /**
    * Looks up an earlier request. A request that is too old to check counts as new, because a duplicate follow-up is
    * better than a lost one.
    */
-  #known(definition: Definition, waits: boolean): KnownRequest | undefined {
+  #findRequest(definition: Definition, isForOutbox: boolean): KnownRequest | undefined {
     const { store, now } = this.#parts
     const { caller, madeAt } = definition
     try {
-      return store.requests.find(caller, requestNumberOf(definition, waits), madeAt, now())
+      return store.requests.find(caller, requestNumberOf(definition, isForOutbox), madeAt, now())
     } catch (error) {
       if (isCarillonError(error, 'TOO_OLD')) return undefined
       throw error
@@ -285,29 +285,29 @@ export class ScheduleCalls {
     const ownership = this.#parts.ownership()
     const range = store.rangeOf(definition.id)
     const task = { range, definition }
-    if (ownership.refusalOf(task) !== undefined || this.#parts.refusal() !== undefined) return undefined
+    if (ownership.rejectionOf(task) !== undefined || this.#parts.refusal() !== undefined) return undefined
     const position = this.#parts.commitLog().position()
     position.addStrict(task)
-    const known = this.#known(definition, false)
+    const known = this.#findRequest(definition, false)
     const isRepeated =
       known !== undefined ||
-      this.#isMade(definition.id) ||
+      this.#wasCreated(definition.id) ||
       (receipt !== undefined && store.inMemory(receipt) !== undefined)
     if (known?.dot !== undefined) position.addAll(range, [known.dot])
-    else if (this.#isMade(definition.id))
+    else if (this.#wasCreated(definition.id))
       position.addAll(range, store.recordIn(range, definition.id)?.dots ?? [])
-    else if (receipt === undefined) this.#createAtLast(definition, position)
+    else if (receipt === undefined) this.#createOrDiscard(definition, position)
     else if (store.inMemory(receipt) === undefined)
       store.mesh.drafts.together(task, () => {
         writeReceipt(store, definition.id, source, this.#parts.now())
-        this.#createAtLast(definition, position)
+        this.#createOrDiscard(definition, position)
       })
     if (isRepeated) this.#inquire(definition, range)
     return position
   }
 
   /** An invalid follow-up would fail on every retry, so it counts as delivered. */
-  #createAtLast(definition: Definition, position: LogPosition): void {
+  #createOrDiscard(definition: Definition, position: LogPosition): void {
     try {
       this.#create(definition, position)
     } catch (error) {
@@ -316,9 +316,9 @@ export class ScheduleCalls {
   }
 
   /** Removes a follow-up from the outbox after its target range has acknowledged it. */
-  handedOn(source: number, id: string): void {
+  removeFromOutbox(source: number, id: string): void {
     const { store, ownership } = this.#parts
-    if (ownership().refusal(source) !== undefined) return
+    if (ownership().rejection(source) !== undefined) return
     for (const record of store.outboxOf(source)) {
       if (record.id !== id) continue
       // The removal of a strict follow-up is committed, because its receipt relies on that.
@@ -332,20 +332,20 @@ export class ScheduleCalls {
   #define(given: Definition, position: LogPosition): ScheduleResult | undefined {
     const record = this.#parts.store.inMemory(given.id)
     if (!given.recurring && record?.definition.recurring !== true)
-      return this.#carryOut(given, record, position)
-    const definition = record === undefined ? given : keepingDelay(record.definition, given)
+      return this.#upsert(given, record, position)
+    const definition = record === undefined ? given : withExistingJitter(record.definition, given)
     // Validate only new or changed schedules, so that an expired calendar cannot break an application's startup.
     if (
       definition.hasExtendedSchedule &&
-      !(record !== undefined && isSameButSkips(record.definition, definition))
+      !(record !== undefined && isSameIgnoringSkips(record.definition, definition))
     )
       checkNewSchedule(this.#parts.lifecycle.exceptions, definition)
-    return this.#parts.lifecycle.when.defines(given, record, () =>
-      this.#carryOut(definition, record, position),
+    return this.#parts.lifecycle.when.defineWithSubscriptions(given, record, () =>
+      this.#upsert(definition, record, position),
     )
   }
 
-  #carryOut(
+  #upsert(
     given: Definition,
     known: LiveRecord | undefined,
     position: LogPosition,
@@ -361,18 +361,20 @@ export class ScheduleCalls {
       position.addAll(known.range, known.dots)
       return undefined
     }
-    const over = known.nextAt === NEVER && !known.hasOpenRun
+    const isFinished = known.nextAt === NEVER && !known.hasOpenRun
     const isSame =
       definition.ifAbsent ||
-      (!over &&
-        !isTakenUp(known.definition, definition) &&
-        (sameDefinition(known.definition, definition) || isAtWork(known, definition)))
-    if (isSame) return this.#stays(known, definition, position)
-    return over ? this.#createAnew(known, definition, position) : this.#replace(known, definition, position)
+      (!isFinished &&
+        !isAdoptedByApp(known.definition, definition) &&
+        (sameDefinition(known.definition, definition) || isWorkflowInProgress(known, definition)))
+    if (isSame) return this.#keepExisting(known, definition, position)
+    return isFinished
+      ? this.#recreate(known, definition, position)
+      : this.#replace(known, definition, position)
   }
 
-  #stays(record: LiveRecord, definition: Definition, position: LogPosition): typeof EXISTS {
-    this.#writeAnswer(record, definition, EXISTS)
+  #keepExisting(record: LiveRecord, definition: Definition, position: LogPosition): typeof EXISTS {
+    this.#journalResponse(record, definition, EXISTS)
     position.addAll(record.range, record.dots)
     return EXISTS
   }
@@ -381,36 +383,37 @@ export class ScheduleCalls {
    * Replicates the response, so that a retry on another node gets the same response and cannot undo a later
    * replacement.
    */
-  #writeAnswer(record: LiveRecord, { caller, requestNumber: n }: Definition, answer: string): void {
+  #journalResponse(record: LiveRecord, { caller, requestNumber: n }: Definition, answer: string): void {
     const { ownership, store } = this.#parts
     if (ownership().isShared && !record.gone) store.updated(record, { request: { caller, n, answer } })
   }
 
   /** Recreates a finished task. Its earlier runs still count towards `max`. */
-  #createAnew(before: LiveRecord, definition: Definition, position: LogPosition): typeof EXISTS | undefined {
-    const fired = firedUnder(before, definition)
-    if (fired === 0 || fired < maxOf(definition.schedule)) return this.#create(definition, position, fired)
+  #recreate(before: LiveRecord, definition: Definition, position: LogPosition): typeof EXISTS | undefined {
+    const fired = carriedOccurrenceCount(before, definition)
+    if (fired === 0 || fired < maxOccurrencesOf(definition.schedule))
+      return this.#create(definition, position, fired)
     if (!before.gone) this.#parts.lifecycle.expiry.extend(before)
-    return this.#stays(before, definition, position)
+    return this.#keepExisting(before, definition, position)
   }
 
   /** `fired` is the number of occurrences from earlier generations that count towards `max`. */
   #create(given: Definition, position?: LogPosition, fired = 0): typeof EXISTS | undefined {
     const { store, lifecycle, now } = this.#parts
-    const definition = given.policy.inOrder === true ? accepted(given, now()) : given
-    if (this.#isPast(definition)) return EXISTS
-    const lifeBefore = definition.isGenerated ? undefined : store.lastLifeOf(definition.id)
+    const definition = given.policy.inOrder === true ? clampToOwnerClock(given, now()) : given
+    if (this.#hasScheduleEnded(definition)) return EXISTS
+    const previousGeneration = definition.isGenerated ? undefined : store.lastGenerationOf(definition.id)
     const before = definition.isGenerated ? undefined : store.inMemory(definition.id)
-    const record = this.#make(
+    const record = this.#createRecord(
       definition,
       store.rangeOf(definition.id),
-      (lifeBefore ?? 0) + 1,
-      lifeBefore === undefined,
+      (previousGeneration ?? 0) + 1,
+      previousGeneration === undefined,
       fired,
     )
     // Do this only after the creation has succeeded. A rejected request must not erase the previous result or
     // generation.
-    if (lifeBefore !== undefined) store.forgetEnd(record)
+    if (previousGeneration !== undefined) store.removeResult(record)
     if (before !== undefined) lifecycle.disarm(before)
     lifecycle.reporter.taskCreated(record)
     lifecycle.settle(record)
@@ -418,12 +421,18 @@ export class ScheduleCalls {
     return undefined
   }
 
-  #make(definition: Definition, range: number, lifeMin: number, isFirstLife: boolean, fired = 0): LiveRecord {
+  #createRecord(
+    definition: Definition,
+    range: number,
+    lifeMin: number,
+    isFirstLife: boolean,
+    fired = 0,
+  ): LiveRecord {
     const { store, hlc, now, ownership, stampOf } = this.#parts
     // A single-use ID gets the same generation on every node, so concurrent creations produce the same task.
-    const isOnce = definition.isGenerated || isFollowUpId(definition.id)
-    const floor = isOnce ? Number.NEGATIVE_INFINITY : ownership().lifeMin(range)
-    const mayCollide = !isOnce && ownership().mayLackChanges(range, 0)
+    const isSingleUseId = definition.isGenerated || isFollowUpId(definition.id)
+    const floor = isSingleUseId ? Number.NEGATIVE_INFINITY : ownership().generationMin(range)
+    const mayCollide = !isSingleUseId && ownership().mayLackChanges(range, 0)
     // A call may wait for a failover. By the owner's clock, its generation is above any that the isolated former owner created meanwhile.
     // With only one possible owner, the retry of a lost creation gets the same generation, so an attempt at a client can continue.
     const createdAt = mayCollide ? now() : definition.madeAt
@@ -433,10 +442,10 @@ export class ScheduleCalls {
     const stamp = hlc()
     record.hlc = definition.policy.inOrder === true ? Math.max(stamp, stampOf(definition) + 1) : stamp
     record.actor = store.actorOf(record)
-    record.next = this.#firstInstant(definition, fired)
+    record.next = this.#firstOccurrence(definition, fired)
     record.fired = fired
     if (definition.hasExtendedSchedule)
-      this.#parts.lifecycle.exceptions.begin(record, Math.floor(definition.madeAt))
+      this.#parts.lifecycle.exceptions.startVersion(record, Math.floor(definition.madeAt))
     store.created(record)
     return record
   }
@@ -453,24 +462,24 @@ export class ScheduleCalls {
       )
     }
     const isReplaced = replaceTask(this.#parts, record, definition)
-    if (isReplaced) this.#writeAnswer(record, definition, REPLACED)
+    if (isReplaced) this.#journalResponse(record, definition, REPLACED)
     position.add(record)
-    return isReplaced ? REPLACED : this.#createAnew(record, definition, position)
+    return isReplaced ? REPLACED : this.#recreate(record, definition, position)
   }
 
   /**
    * Whether the schedule has passed its `end`, in which case scheduling it again is a no-op. This applies only to
    * user-supplied IDs, which may have been scheduled before.
    */
-  #isPast(definition: Definition): boolean {
+  #hasScheduleEnded(definition: Definition): boolean {
     const { isGenerated, schedule, madeAt } = definition
     if (isGenerated || schedule.kind === 'at') return false
     const recurrence = this.#parts.lifecycle.occurrences.recurrence({ definition })
-    return recurrence !== undefined && isPast(recurrence, schedule, Math.floor(madeAt))
+    return recurrence !== undefined && hasScheduleEnded(recurrence, schedule, Math.floor(madeAt))
   }
 
   /** `fired` is the number of occurrences in earlier generations. */
-  #firstInstant(definition: Definition, fired: number): number {
+  #firstOccurrence(definition: Definition, fired: number): number {
     if (!definition.recurring) return definition.at
     const recurrence = this.#parts.lifecycle.occurrences.recurrence({ definition })
     const first = recurrence?.next(Math.floor(definition.madeAt))
@@ -497,7 +506,7 @@ export interface Scheduled {
 }
 
 /** Replaces all successful results with the commit error. Rejected tasks keep their own errors. */
-export function unsynced(results: Results, count: number, error: CarillonError): Results {
+export function withCommitError(results: Results, count: number, error: CarillonError): Results {
   return Array.from({ length: count }, (_, i) => (results[i] instanceof CarillonError ? results[i] : error))
 }
 
@@ -505,10 +514,10 @@ const EXISTS = 'exists'
 const REPLACED = 'replaced'
 
 /** An empty result list means that all tasks were created. */
-const NOTHING_SPECIAL: Results = Object.freeze([])
+const ALL_CREATED: Results = Object.freeze([])
 
 /** Makes an immediate FIFO task due by the owner's clock, because the caller's clock may be ahead. */
-function accepted(definition: Definition, now: number): Definition {
+function clampToOwnerClock(definition: Definition, now: number): Definition {
   const { at, madeAt } = definition
   return at <= madeAt && at > now ? withTimes(definition, Math.floor(now), madeAt) : definition
 }
@@ -517,7 +526,7 @@ function accepted(definition: Definition, now: number): Definition {
  * Whether the definition repeats an immediate one-off task whose workflow is still in progress. This happens when an
  * application restarts, and a second run would repeat all steps.
  */
-function isAtWork(record: LiveRecord, definition: Definition): boolean {
+function isWorkflowInProgress(record: LiveRecord, definition: Definition): boolean {
   const before = record.definition
   if (before.recurring || definition.recurring || record.nextAt !== NEVER) return false
   if (definition.at > definition.madeAt || before.at > before.madeAt) return false
@@ -530,7 +539,7 @@ function isAtWork(record: LiveRecord, definition: Definition): boolean {
 }
 
 /** Whether an application is scheduling a task that was created manually. The application then takes the task over. */
-function isTakenUp(before: Definition, definition: Definition): boolean {
+function isAdoptedByApp(before: Definition, definition: Definition): boolean {
   return before.origin !== undefined && definition.origin === undefined
 }
 
@@ -539,7 +548,7 @@ function isTakenUp(before: Definition, definition: Definition): boolean {
  * no-op.
  */
 function sameDefinition(a: Definition, b: Definition): boolean {
-  if (a.name !== b.name || !isSameButSkips(a, b) || !samePolicy(a.policy, b.policy)) return false
+  if (a.name !== b.name || !isSameIgnoringSkips(a, b) || !samePolicy(a.policy, b.policy)) return false
   if (!Object.is(a.at, b.at) || a.keyTtlMs !== b.keyTtlMs || a.tenant !== b.tenant) return false
   return Buffer.compare(a.payload, b.payload) === 0
 }

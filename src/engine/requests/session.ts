@@ -7,7 +7,7 @@ import { CarillonError } from '../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { readDefinition } from '../../model/task/change.ts'
 import type { Definition } from '../../model/task/definition.ts'
-import { type CallRequest, checkedRequest, type EngineEvent } from '../../model/wire/calls.ts'
+import { type CallRequest, type EngineEvent, validateRequest } from '../../model/wire/calls.ts'
 import {
   ITEMS_MAX,
   JSON_BYTES_MAX,
@@ -22,7 +22,7 @@ import {
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
 import type { WorkerConnection } from '../dispatch/worker-connection.ts'
-import { NO_ROUND, RefusalEpochs, type Round } from './call-order.ts'
+import { NO_ROUND, RejectedRounds, type Round } from './call-order.ts'
 import type { Results } from './schedule.ts'
 
 export interface SessionHost {
@@ -59,7 +59,7 @@ export class Session {
   readonly #host: SessionHost
   readonly connection: SessionWorker
   readonly #out = new ByteWriter(16 * 1024)
-  readonly #refusalEpochs = new RefusalEpochs()
+  readonly #rejectedRounds = new RejectedRounds()
   /** The retry round of the messages being decoded (call-order.ts). */
   round: Round = NO_ROUND
   #open = true
@@ -78,7 +78,7 @@ export class Session {
   }
 
   start(): void {
-    this.#channel.start({ frame: bytes => this.#frame(bytes), closed: death => this.#closed(death) })
+    this.#channel.start({ frame: bytes => this.#onFrame(bytes), closed: death => this.#onClosed(death) })
   }
 
   get isOpen(): boolean {
@@ -142,7 +142,7 @@ export class Session {
     this.#host.requestTurnEnd()
   }
 
-  owned(ranges: OwnedRanges): void {
+  sendOwnedRanges(ranges: OwnedRanges): void {
     const { direct, onlyWorks } = this.options
     if (direct !== true && onlyWorks !== true) writeOwnedRanges(this.#out, ranges)
   }
@@ -154,7 +154,7 @@ export class Session {
     this.#channel.close()
   }
 
-  #closed(death?: string): void {
+  #onClosed(death?: string): void {
     if (!this.#open) return
     this.#open = false
     this.#host.closed(this, death)
@@ -167,12 +167,12 @@ export class Session {
     this.#host.closed(this)
   }
 
-  #frame(bytes: Uint8Array): void {
+  #onFrame(bytes: Uint8Array): void {
     if (!this.#open) return
     this.#host.received()
     try {
       const reader = new ByteReader(bytes)
-      while (reader.remaining > 0) this.#message(reader)
+      while (reader.remaining > 0) this.#readMessage(reader)
     } catch (error) {
       if (!(error instanceof CorruptBytes)) return this.#host.failed(error)
       this.event({ type: 'stopped', error: wireError(error) })
@@ -181,21 +181,21 @@ export class Session {
     this.#host.requestTurnEnd()
   }
 
-  #message(reader: ByteReader): void {
+  #readMessage(reader: ByteReader): void {
     const type = reader.u8()
-    if (type === MESSAGE.schedule) return this.#schedule(reader)
+    if (type === MESSAGE.schedule) return this.#readSchedule(reader)
     if (type === MESSAGE.call) {
       const call = reader.varuint()
       return this.#host.call(this, call, parseRequest(reader.utf8(JSON_BYTES_MAX)))
     }
     if (type === MESSAGE.round) {
-      this.round = this.#refusalEpochs.at(reader.varuint())
+      this.round = this.#rejectedRounds.at(reader.varuint())
       return
     }
     if (!this.connection.handleMessage(type, reader)) throw new CorruptBytes(`unknown message ${type}`)
   }
 
-  #schedule(reader: ByteReader): void {
+  #readSchedule(reader: ByteReader): void {
     const call = reader.varuint()
     const mark = reader.varuint()
     const count = reader.varuint()
@@ -207,5 +207,5 @@ export class Session {
 }
 
 function parseRequest(text: string): CallRequest {
-  return checkedRequest(parseJson(text))
+  return validateRequest(parseJson(text))
 }

@@ -12,10 +12,10 @@ import { PAYLOAD_BYTES_MAX } from '../../model/task/json-value.ts'
 import { TaskRecord } from '../../model/task/record.ts'
 import { INSTANT_MAX } from '../../model/task/schedule/instant.ts'
 import { replaceDefinition, setPaused } from '../../model/task/transitions.ts'
-import type { CallAnswers, CallRequest, MeshCalls } from '../../model/wire/calls.ts'
+import type { CallRequest, CallResponses, MeshCalls } from '../../model/wire/calls.ts'
 import {
-  changed,
-  joined,
+  applyEntryChange,
+  mergeSettings,
   NO_SETTING,
   readSetting,
   SETTING_NAMES,
@@ -51,7 +51,7 @@ interface SettingRecordsParts {
 }
 
 /** All setting tasks use a fixed generation, so concurrent creations produce the same task. */
-const LIFE = 1
+const GENERATION = 1
 
 export class SettingRecords {
   readonly #parts: SettingRecordsParts
@@ -66,31 +66,31 @@ export class SettingRecords {
     return SETTING_NAMES.filter(name => store.inMemory(settingId(name)) !== undefined).length
   }
 
-  async read({ id, known }: ReadRequest): Promise<CallAnswers['setting']> {
+  async read({ id, known }: ReadRequest): Promise<CallResponses['setting']> {
     checkedName(id)
     const record = await this.#load(id)
     // A caller that has a cached copy will send any missing entries to this owner.
-    if (record === undefined && known === undefined && (await this.#isElsewhere(id)))
+    if (record === undefined && known === undefined && (await this.#existsOnReplicas(id)))
       throw notReplicatedYet(id)
     const text = settingText(settingOf(record))
     return { setting: known === hashText(text) ? null : text }
   }
 
-  async change(request: ChangeRequest, round: Round): Promise<CallAnswers['change-setting']> {
+  async change(request: ChangeRequest, round: Round): Promise<CallResponses['change-setting']> {
     const { caller, n, madeAt, id, change, joins } = request
     const { store, now, ownership, mesh } = this.#parts
     const name = checkedName(id)
-    const brought = joins === undefined ? undefined : readText(joins, 'INVALID')
+    const entriesToMerge = joins === undefined ? undefined : readText(joins, 'INVALID')
     let record = await this.#load(id)
-    const isElsewhere = record === undefined && (await this.#isElsewhere(id))
+    const isElsewhere = record === undefined && (await this.#existsOnReplicas(id))
     if (isElsewhere) record = await this.#load(id)
     const range = store.rangeOf(id)
     const refusal =
-      ownership().refusal(range) ??
+      ownership().rejection(range) ??
       (isElsewhere && record === undefined ? notReplicatedYet(id) : undefined) ??
       mesh()?.inSmallerPart() ??
       this.#parts.refusal()
-    const refused = round.change(range, refusal)
+    const refused = round.checkChange(range, refusal)
     if (refused !== undefined) throw refused
     const by = `${caller}-${n}`
     const version = change === undefined || change.value === null ? null : by
@@ -103,8 +103,8 @@ export class SettingRecords {
         throw conflict(change.entry)
       const after =
         change === undefined
-          ? joined(before, brought ?? NO_SETTING)
-          : changed(before, change, by, Math.floor(now()))
+          ? mergeSettings(before, entriesToMerge ?? NO_SETTING)
+          : applyEntryChange(before, change, by, Math.floor(now()))
       if (settingText(after) !== settingText(before)) this.#write(record, request, after, position)
       else if (record !== undefined) position.addAll(range, record.dots)
     }
@@ -127,21 +127,21 @@ export class SettingRecords {
       replaceDefinition(record, definition, INSTANT_MAX, 0, hlc(), store.actorOf(record))
       store.created(record)
     } else {
-      const made = new TaskRecord<LiveRun>(id, range, LIFE, true, definition)
-      made.hlc = hlc()
-      made.actor = store.actorOf(made)
-      commitLog().together(made, () => {
-        store.created(made)
-        store.updated(made, setPaused(made, true, made.next, hlc(), store.actorOf(made)))
+      const created = new TaskRecord<LiveRun>(id, range, GENERATION, true, definition)
+      created.hlc = hlc()
+      created.actor = store.actorOf(created)
+      commitLog().atomically(created, () => {
+        store.created(created)
+        store.updated(created, setPaused(created, true, created.next, hlc(), store.actorOf(created)))
       })
-      position.add(made)
+      position.add(created)
     }
     if (record !== undefined) position.add(record)
     if (!ownership().isShared) store.requests.add(caller, n, n, now())
   }
 
   /** Whether another replica has the setting. */
-  async #isElsewhere(id: string): Promise<boolean> {
+  async #existsOnReplicas(id: string): Promise<boolean> {
     const known = await this.#parts.mesh()?.others.known(id)
     return known?.answers.some(({ task }) => task !== null) === true
   }

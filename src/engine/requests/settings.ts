@@ -11,10 +11,10 @@
 
 import { LongPolls } from '../../lib/long-poll.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
-import type { CallAnswers, CallRequest } from '../../model/wire/calls.ts'
+import type { CallRequest, CallResponses } from '../../model/wire/calls.ts'
 import {
   entriesOf,
-  joined,
+  mergeSettings,
   NO_SETTING,
   readSetting,
   type Setting,
@@ -28,24 +28,24 @@ import type { Clock, Timer } from '../../ports/clock.ts'
 interface SettingsParts {
   readonly clock: Clock
   /** Fetches the setting from its owner. */
-  readonly ask: (request: CallRequest<'setting'>) => Promise<CallAnswers['setting']>
-  readonly bringBack: (id: string, joins: string) => Promise<unknown>
+  readonly fetch: (request: CallRequest<'setting'>) => Promise<CallResponses['setting']>
+  readonly repairOwner: (id: string, joins: string) => Promise<unknown>
   /** Whether other nodes can change settings too. */
   readonly isShared: () => boolean
   /** Subscribes to change notifications. Returns false if they are unavailable. */
   readonly listen: () => boolean
   /** Notifies other nodes of a local change. */
-  readonly tell: (name: SettingName) => void
+  readonly publishChange: (name: SettingName) => void
 }
 
 type SettingListener = (entries: ReadonlyMap<string, SettingEntry>) => void
 
 /** The polling interval, which bounds the delay after a lost notification. */
-const ASK_MS = 5000
+const POLL_INTERVAL_MS = 5000
 /** The polling interval if notifications are unavailable. */
-const ASK_UNTOLD_MS = 700
+const FAST_POLL_INTERVAL_MS = 700
 
-interface Known {
+interface CachedSetting {
   readonly name: SettingName
   setting: Setting
   /** Undefined until the owner's first response. */
@@ -60,9 +60,9 @@ interface Known {
 
 export class Settings {
   readonly #parts: SettingsParts
-  readonly #known = new Map<SettingName, Known>()
-  readonly #nudges: Array<{ readonly name: SettingName; readonly act: () => void }> = []
-  #isTold = false
+  readonly #cache = new Map<SettingName, CachedSetting>()
+  readonly #changeCallbacks: Array<{ readonly name: SettingName; readonly act: () => void }> = []
+  #receivesNotifications = false
   #isStopped = false
 
   constructor(parts: SettingsParts) {
@@ -71,67 +71,71 @@ export class Settings {
 
   /** Calls the listener when the entries are loaded and after each change. Returns a function that unsubscribes. */
   watch(name: SettingName, listener: SettingListener): () => void {
-    const known = this.#get(name)
-    known.listeners.add(listener)
-    if (known.hash !== undefined) listener(entriesOf(known.setting))
-    this.#look(known)
-    return () => known.listeners.delete(listener)
+    const cached = this.#get(name)
+    cached.listeners.add(listener)
+    if (cached.hash !== undefined) listener(entriesOf(cached.setting))
+    this.#fetch(cached)
+    return () => cached.listeners.delete(listener)
   }
 
   /** Fetches the setting now. When this resolves, watchers have seen every change acknowledged before the call. */
   async refresh(name: SettingName): Promise<void> {
-    const known = this.#get(name)
-    const { setting } = await this.#parts.ask({ method: 'setting', id: settingId(name), known: known.hash })
-    this.#heard(known, setting)
+    const cached = this.#get(name)
+    const { setting } = await this.#parts.fetch({
+      method: 'setting',
+      id: settingId(name),
+      known: cached.hash,
+    })
+    this.#merge(cached, setting)
   }
 
   /** Registers a callback for change notifications, without fetching the setting. Notifications can be lost. */
-  nudge(name: SettingName, act: () => void): void {
+  onNotification(name: SettingName, act: () => void): void {
     this.#parts.listen()
-    this.#nudges.push({ name, act })
+    this.#changeCallbacks.push({ name, act })
   }
 
   /**
    * Handles a long poll. Resolves with the setting once its hash differs from `hash`, or with a null setting after
    * `waitMs`.
    */
-  when(name: SettingName, hash: string | undefined, waitMs: number): Promise<CallAnswers['watch-setting']> {
-    const known = this.#get(name)
-    const isNews = (): boolean => known.hash !== undefined && known.hash !== hash
-    const answer = (): CallAnswers['watch-setting'] => ({
-      setting: isNews() ? settingText(known.setting) : null,
+  when(name: SettingName, hash: string | undefined, waitMs: number): Promise<CallResponses['watch-setting']> {
+    const cached = this.#get(name)
+    const hasChanged = (): boolean => cached.hash !== undefined && cached.hash !== hash
+    const answer = (): CallResponses['watch-setting'] => ({
+      setting: hasChanged() ? settingText(cached.setting) : null,
     })
     // The cache may be stale if the setting has not been watched recently.
-    const isFresh = known.timer !== undefined || known.isAsking || !this.#parts.isShared()
-    if (isFresh && isNews()) return Promise.resolve(answer())
-    const answered = known.polls.wait(waitMs, isNews, answer)
-    if (!isFresh || known.hash === undefined) this.#look(known)
+    const isFresh = cached.timer !== undefined || cached.isAsking || !this.#parts.isShared()
+    if (isFresh && hasChanged()) return Promise.resolve(answer())
+    const answered = cached.polls.wait(waitMs, hasChanged, answer)
+    if (!isFresh || cached.hash === undefined) this.#fetch(cached)
     return answered
   }
 
   /** Announces a change that this node made as the owner. */
   changed(name: SettingName): void {
-    this.#parts.tell(name)
-    this.heard(name)
+    this.#parts.publishChange(name)
+    this.receiveNotification(name)
   }
 
   /** Handles a change notification. */
-  heard(name: string): void {
-    for (const nudge of this.#nudges) if (nudge.name === name) nudge.act()
-    const known = this.#known.get(name as SettingName)
-    if (known !== undefined && isWatched(known)) this.#look(known)
+  receiveNotification(name: string): void {
+    for (const onNotification of this.#changeCallbacks) if (onNotification.name === name) onNotification.act()
+    const cached = this.#cache.get(name as SettingName)
+    if (cached !== undefined && isWatched(cached)) this.#fetch(cached)
   }
 
   stop(): void {
     this.#isStopped = true
-    for (const { timer } of this.#known.values()) timer?.cancel()
+    for (const { timer } of this.#cache.values()) timer?.cancel()
   }
 
-  #get(name: SettingName): Known {
-    let known = this.#known.get(name)
-    if (known === undefined) {
-      this.#isTold = this.#parts.listen()
-      known = {
+  #get(name: SettingName): CachedSetting {
+    let cached = this.#cache.get(name)
+    if (cached === undefined) {
+      this.#receivesNotifications = this.#parts.listen()
+      cached = {
         ...{
           name,
           setting: NO_SETTING,
@@ -141,57 +145,61 @@ export class Settings {
         },
         ...{ isAsking: false, isStale: false, timer: undefined },
       }
-      this.#known.set(name, known)
+      this.#cache.set(name, cached)
     }
-    return known
+    return cached
   }
 
-  #look(known: Known): void {
+  #fetch(cached: CachedSetting): void {
     if (this.#isStopped) return
-    if (known.isAsking) {
-      known.isStale = true
+    if (cached.isAsking) {
+      cached.isStale = true
       return
     }
-    known.isAsking = true
-    known.timer?.cancel()
-    known.timer = undefined
+    cached.isAsking = true
+    cached.timer?.cancel()
+    cached.timer = undefined
     this.#parts
-      .ask({ method: 'setting', id: settingId(known.name), known: known.hash })
-      .then(({ setting }) => this.#heard(known, setting))
+      .fetch({ method: 'setting', id: settingId(cached.name), known: cached.hash })
+      .then(({ setting }) => this.#merge(cached, setting))
       // The next poll retries a failed fetch.
       .catch(() => undefined)
-      .finally(() => this.#asked(known))
+      .finally(() => this.#afterFetch(cached))
   }
 
-  #asked(known: Known): void {
-    known.isAsking = false
-    if (known.isStale) {
-      known.isStale = false
-      return this.#look(known)
+  #afterFetch(cached: CachedSetting): void {
+    cached.isAsking = false
+    if (cached.isStale) {
+      cached.isStale = false
+      return this.#fetch(cached)
     }
-    if (this.#isStopped || !isWatched(known)) return
-    if (known.hash !== undefined && !this.#parts.isShared()) return
-    known.timer = this.#parts.clock.setTimer(this.#isTold ? ASK_MS : ASK_UNTOLD_MS, () => {
-      known.timer = undefined
-      if (isWatched(known)) this.#look(known)
-    })
+    if (this.#isStopped || !isWatched(cached)) return
+    if (cached.hash !== undefined && !this.#parts.isShared()) return
+    cached.timer = this.#parts.clock.setTimer(
+      this.#receivesNotifications ? POLL_INTERVAL_MS : FAST_POLL_INTERVAL_MS,
+      () => {
+        cached.timer = undefined
+        if (isWatched(cached)) this.#fetch(cached)
+      },
+    )
   }
 
-  #heard(known: Known, text: string | null): void {
+  #merge(cached: CachedSetting, text: string | null): void {
     if (text === null) return
-    const setting = joined(known.setting, readSetting(text))
-    const both = settingText(setting)
-    if (both !== text) this.#parts.bringBack(settingId(known.name), both).catch(() => undefined)
-    const hash = hashText(both)
-    if (hash === known.hash) return
-    known.hash = hash
-    known.setting = setting
-    known.polls.tell()
+    const setting = mergeSettings(cached.setting, readSetting(text))
+    const mergedText = settingText(setting)
+    if (mergedText !== text)
+      this.#parts.repairOwner(settingId(cached.name), mergedText).catch(() => undefined)
+    const hash = hashText(mergedText)
+    if (hash === cached.hash) return
+    cached.hash = hash
+    cached.setting = setting
+    cached.polls.notify()
     const entries = entriesOf(setting)
-    for (const listener of known.listeners) listener(entries)
+    for (const listener of cached.listeners) listener(entries)
   }
 }
 
-function isWatched({ listeners, polls }: Known): boolean {
+function isWatched({ listeners, polls }: CachedSetting): boolean {
   return listeners.size > 0 || polls.size > 0
 }

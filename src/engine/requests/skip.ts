@@ -15,9 +15,9 @@ import type { Recurrence } from '../../model/task/schedule/recurrence.ts'
 import { type RecurringSchedule, type Skip, zoneNameOf } from '../../model/task/schedule/schedule.ts'
 import { checkZone, DAY_MS, INSTANT_MAX, localToInstant } from '../../model/task/schedule/zone.ts'
 import type { Skipped } from '../../model/task/views.ts'
-import { awaitedOf } from '../../model/task/when.ts'
+import { dependencyIdsOf } from '../../model/task/when.ts'
 import type { CallRequest } from '../../model/wire/calls.ts'
-import { doneUpTo, isFromCompletion } from '../runs/exceptions.ts'
+import { isFromCompletion, lastProcessedAt } from '../runs/exceptions.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { SKIPS_MAX, setSkips, withoutSpan, withSpan } from '../runs/skips.ts'
@@ -31,7 +31,7 @@ interface SkipParts {
 }
 
 /** The maximum number of occurrences listed in a response. */
-const TOLD_MAX = 100
+const LISTED_OCCURRENCES_MAX = 100
 
 export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, record: LiveRecord): Skipped {
   const { exceptions } = parts.lifecycle
@@ -42,16 +42,16 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
       `Cannot skip task "${id}", because it is not recurring. Cancel or reschedule it instead.`,
     )
   const schedule = definition.schedule as RecurringSchedule
-  if (awaitedOf(schedule) !== undefined)
+  if (dependencyIdsOf(schedule) !== undefined)
     throw new CarillonError(
       'CONFLICT',
       `Cannot skip task "${id}", because it is triggered by its dependencies. Pause it, or skip a dependency.`,
     )
-  const done = Math.min(doneUpTo(record), Math.max(record.lastAt, Math.floor(parts.now())))
+  const processedUpTo = Math.min(lastProcessedAt(record), Math.max(record.lastAt, Math.floor(parts.now())))
   const before = schedule.skips ?? []
   const instants = unskippedOf(parts, record)
   const next = definition.hasExtendedSchedule ? exceptions.upcoming(record) : record.nextAt
-  let span = at === undefined ? undefined : spanOf(at, tz ?? zoneNameOf(schedule), parts.now())
+  let span = at === undefined ? undefined : parseSpan(at, tz ?? zoneNameOf(schedule), parts.now())
   // Earlier releases stored skipped days without the jitter.
   const isStored = undo === true && before.some(({ from, to }) => from === span?.from && to === span.to)
   if (span !== undefined && !isStored)
@@ -66,31 +66,37 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
     if (span === undefined && next === NEVER)
       throw new CarillonError('CONFLICT', `Task "${id}" has no upcoming occurrence to skip.`)
     span ??= { from: next, to: next }
-    if (within(instants, span, done).length === 0) throw noInstant(at, span, instants, done)
+    if (occurrencesWithin(instants, span, processedUpTo).length === 0)
+      throw noOccurrenceError(at, span, instants, processedUpTo)
     // Start the skip after any open run. A run inside a skip would be mistaken for one started by an owner that had not
     // received the skip.
     const { from, to } = span
     if (
-      record.runs.some(run => !run.manual && run.instant >= from && run.instant <= done && record.isOpen(run))
+      record.runs.some(
+        run => !run.manual && run.instant >= from && run.instant <= processedUpTo && record.isOpen(run),
+      )
     )
-      span = { from: done + 1, to }
+      span = { from: processedUpTo + 1, to }
     changed = [span]
     skips = withSpan(before, span)
   }
   // Past skips matter only for backfills, so drop them to make room.
-  while (skips.length > SKIPS_MAX && (skips[0] as Skip).to <= done) skips = skips.slice(1)
+  while (skips.length > SKIPS_MAX && (skips[0] as Skip).to <= processedUpTo) skips = skips.slice(1)
   if (skips.length > SKIPS_MAX)
     throw new CarillonError(
       'TOO_MANY',
       `Task "${id}" already has the maximum of ${SKIPS_MAX} skips. To exclude more dates, set \`except\` to a calendar.`,
     )
-  if (JSON.stringify(skips) !== JSON.stringify(schedule.skips ?? [])) setSkips(parts, record, skips, done)
+  if (JSON.stringify(skips) !== JSON.stringify(schedule.skips ?? []))
+    setSkips(parts, record, skips, processedUpTo)
   const nextAt = record.definition.hasExtendedSchedule ? exceptions.upcoming(record) : record.nextAt
   // Undoing an explicit period also lists past occurrences, which a backfill can now run.
-  const toldAfter = undo === true && span !== undefined ? 0 : done
+  const listAfter = undo === true && span !== undefined ? 0 : processedUpTo
   return {
     id,
-    instants: changed.flatMap(each => within(instants, each, toldAfter)).slice(0, TOLD_MAX),
+    instants: changed
+      .flatMap(each => occurrencesWithin(instants, each, listAfter))
+      .slice(0, LISTED_OCCURRENCES_MAX),
     nextAt: nextAt === NEVER ? null : nextAt,
   }
 }
@@ -116,7 +122,7 @@ function unskippedOf({ lifecycle }: SkipParts, record: LiveRecord): Recurrence {
 }
 
 /** Parses a time, a date or a date range. Throws INVALID. */
-function spanOf(at: number | string, tz: string, now: number): Skip {
+function parseSpan(at: number | string, tz: string, now: number): Skip {
   checkZone(tz)
   const [, first, last = first] = /^\s*(\d{4}-\d\d-\d\d)(?:\.\.(\d{4}-\d\d-\d\d))?\s*$/.exec(String(at)) ?? []
   const [from = 0, lastAt = 0] = [first ?? at, last ?? at].map(each => readInstant(each, 'at', { tz, now }))
@@ -134,23 +140,30 @@ function dueSpanOf({ from, to }: Skip, jitter: Jitter, instants: Recurrence): Sk
   return { from: at, to: at }
 }
 
-function within(instants: Recurrence, { from, to }: Skip, done: number): number[] {
+function occurrencesWithin(instants: Recurrence, { from, to }: Skip, processedUpTo: number): number[] {
   const found: number[] = []
-  let at = instants.next(Math.max(from - 1, done))
-  for (; at !== undefined && at <= to && found.length < TOLD_MAX; at = instants.next(at)) found.push(at)
+  let at = instants.next(Math.max(from - 1, processedUpTo))
+  for (; at !== undefined && at <= to && found.length < LISTED_OCCURRENCES_MAX; at = instants.next(at))
+    found.push(at)
   return found
 }
 
-function noInstant(at: unknown, { from, to }: Skip, instants: Recurrence, done: number): CarillonError {
-  const next = instants.next(Math.max(to, done))
+function noOccurrenceError(
+  at: unknown,
+  { from, to }: Skip,
+  instants: Recurrence,
+  processedUpTo: number,
+): CarillonError {
+  const next = instants.next(Math.max(to, processedUpTo))
   // The user may have meant a slightly earlier occurrence, so mention it.
-  const earlier = from === to ? within(instants, { from: from - DAY_MS / 2, to }, done) : []
-  const before = earlier.length < TOLD_MAX ? earlier.at(-1) : undefined
+  const earlier =
+    from === to ? occurrencesWithin(instants, { from: from - DAY_MS / 2, to }, processedUpTo) : []
+  const before = earlier.length < LISTED_OCCURRENCES_MAX ? earlier.at(-1) : undefined
   const none =
     before === undefined
       ? 'the task has no occurrence at that time'
       : `the task has no occurrence at that time (the previous one is ${new Date(before).toISOString()})`
-  const why = to <= done ? 'that time is in the past' : none
+  const why = to <= processedUpTo ? 'that time is in the past' : none
   const after =
     next === undefined
       ? 'and no later occurrence is known'

@@ -3,17 +3,17 @@
 import { isCarillonError } from '../../errors.ts'
 import { parseRunId } from '../../model/task/ids.ts'
 import { isWhen } from '../../model/task/when.ts'
-import type { CallAnswers, KnownTask, MeshCalls } from '../../model/wire/calls.ts'
+import type { CallResponses, KnownTask, MeshCalls } from '../../model/wire/calls.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import { idOf } from './change-tasks.ts'
 import type { HistoryQueries } from './history.ts'
-import { runsElsewhere } from './merged-answers.ts'
-import { type LogBook, notFound, type Queries, RUNS_MAX } from './queries.ts'
+import { remoteRuns } from './merged-answers.ts'
+import { notFound, type Queries, type RecentLogs, RUNS_MAX } from './queries.ts'
 
 interface TaskDetailsParts {
   readonly queries: Queries
   readonly history: HistoryQueries
-  readonly logs: LogBook
+  readonly logs: RecentLogs
   readonly lifecycle: Lifecycle
   /** Returns undefined on a standalone node. */
   readonly mesh: () => MeshCalls | undefined
@@ -22,7 +22,7 @@ interface TaskDetailsParts {
 /** The number of finished runs whose log lines are returned. */
 const LOGGED_RUNS = 10
 /** The maximum number of a task's runs reported to another node. */
-const KNOWN_RUNS = 100
+const REPORTED_RUNS_MAX = 100
 
 export class TaskDetails {
   readonly #parts: TaskDetailsParts
@@ -31,19 +31,19 @@ export class TaskDetails {
     this.#parts = parts
   }
 
-  async task(id: string): Promise<CallAnswers['task']> {
+  async task(id: string): Promise<CallResponses['task']> {
     const { task } = await this.#parts.queries.task(id)
     if (task === null || !isWhen(task.schedule)) return { task }
     const { when } = this.#parts.lifecycle
     const isWaiting = task.occurrences < (task.schedule.max ?? Number.POSITIVE_INFINITY)
     const waitsFor = isWaiting ? when.waitsFor(id, task.schedule.when.all) : []
-    return { task: { ...task, waitsFor, ...(when.isUntold(id) && { isUntold: true }) } }
+    return { task: { ...task, waitsFor, ...(when.hasUndeliveredSubscription(id) && { isUntold: true }) } }
   }
 
   /** Returns the local replica's state of a task, for a query from the task's owner. */
   async known(id: string): Promise<KnownTask> {
     const { task } = await this.#parts.queries.task(id)
-    const runs = this.#parts.queries.runs(id, KNOWN_RUNS).catch((error: unknown) => {
+    const runs = this.#parts.queries.runs(id, REPORTED_RUNS_MAX).catch((error: unknown) => {
       if (isCarillonError(error, 'NOT_FOUND')) return { runs: [] }
       throw error
     })
@@ -51,16 +51,16 @@ export class TaskDetails {
   }
 
   /** Merges the logs of finished runs from the history with the in-memory logs of other runs. */
-  async logs(id: string): Promise<CallAnswers['logs']['logs']> {
-    const named = parseRunId(id)
-    const past = await this.#parts.history.linesOf(idOf(id), named?.instant, LOGGED_RUNS)
+  async logs(id: string): Promise<CallResponses['logs']['logs']> {
+    const parsedRunId = parseRunId(id)
+    const past = await this.#parts.history.linesOf(idOf(id), parsedRunId?.instant, LOGGED_RUNS)
     const ended = new Set(past.map(({ run }) => run))
-    const open = this.#parts.logs.of(idOf(id), named && id).filter(({ run }) => !ended.has(run))
+    const open = this.#parts.logs.of(idOf(id), parsedRunId && id).filter(({ run }) => !ended.has(run))
     return [...past, ...open].sort((a, b) => a.at - b.at)
   }
 
   /** Returns a task's runs, or a single run if `id` is a run ID. */
-  async runs(id: string, limit: number): Promise<CallAnswers['runs']> {
+  async runs(id: string, limit: number): Promise<CallResponses['runs']> {
     const taskId = idOf(id)
     if (taskId === id) return this.#runsOf(id, limit)
     const { runs } = await this.#runsOf(taskId, RUNS_MAX)
@@ -69,13 +69,13 @@ export class TaskDetails {
     return { runs: found }
   }
 
-  async #runsOf(id: string, limit: number): Promise<CallAnswers['runs']> {
+  async #runsOf(id: string, limit: number): Promise<CallResponses['runs']> {
     try {
       return await this.#parts.queries.runs(id, limit)
     } catch (error) {
       const mesh = this.#parts.mesh()
       if (mesh === undefined || !isCarillonError(error, 'NOT_FOUND')) throw error
-      const runs = runsElsewhere(await mesh.others.known(id))
+      const runs = remoteRuns(await mesh.others.known(id))
       if (runs === undefined) throw error
       return { runs: runs.slice(0, limit) }
     }

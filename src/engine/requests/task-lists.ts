@@ -6,13 +6,13 @@
 import { isNotice } from '../../model/task/notices.ts'
 import type { Run } from '../../model/task/record.ts'
 import { FAILURES_MAX, type RunEnd } from '../../model/task/states.ts'
-import { isPiece } from '../../model/task/steps/pieces.ts'
-import { isOnlyRemembered } from '../../model/task/transitions.ts'
+import { isChunkTask } from '../../model/task/steps/pieces.ts'
+import { isExhaustedTombstone } from '../../model/task/transitions.ts'
 import type { LastRun, TaskView } from '../../model/task/views.ts'
 import type { TaskFilter } from '../../model/wire/calls.ts'
 import { isHidden } from '../../model/wire/settings.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
-import { piecesOf } from '../runs/steps/pieces.ts'
+import { referencedChunkIds } from '../runs/steps/pieces.ts'
 import { endedTaskView, taskView } from '../runs/views.ts'
 import type { RecordKey } from '../store/index-reader.ts'
 import { encodeExport } from '../store/record-codec.ts'
@@ -20,7 +20,7 @@ import type { TaskStore } from '../store/task-store.ts'
 import type { HistoryQueries } from './history.ts'
 
 /** A task that is listed if it matches the filter. */
-interface Found extends RecordKey {
+interface ListCandidate extends RecordKey {
   readonly view: () => TaskView
   /** The scheduled times of the recent results that the task's record lists. */
   readonly kept: readonly number[]
@@ -30,8 +30,8 @@ interface Found extends RecordKey {
   readonly bytes: () => number
 }
 
-interface FoundPage {
-  readonly found: readonly Found[]
+interface CandidatePage {
+  readonly found: readonly ListCandidate[]
   /** Where the next page begins, or undefined on the last page. */
   readonly end: RecordKey | undefined
 }
@@ -42,18 +42,18 @@ const READ_MAX = 1000
 export class EndedTasks {
   readonly #store: TaskStore<LiveRun>
   /** The keys of the finished tasks, in listing order. */
-  readonly #places: readonly RecordKey[]
+  readonly #finishedKeys: readonly RecordKey[]
 
-  readonly #isWhole: boolean
+  readonly #isExport: boolean
   /** Whether to include records that only prevent a finished task from being recreated. Backups need them. */
-  readonly #isAll: boolean
+  readonly #includesTombstones: boolean
 
   constructor(store: TaskStore<LiveRun>, { state, whole }: Pick<TaskFilter, 'state' | 'whole'>) {
     this.#store = store
-    this.#isWhole = whole === true
-    this.#isAll = this.#isWhole && state === undefined
+    this.#isExport = whole === true
+    this.#includesTombstones = this.#isExport && state === undefined
     const isEnd = state === 'completed' || state === 'cancelled' || state === 'missed'
-    this.#places = isEnd ? [...store.history.endedAs(state)].sort(comparePlaces) : []
+    this.#finishedKeys = isEnd ? [...store.history.finishedTasksIn(state)].sort(compareKeys) : []
   }
 
   /** Merges a page of records with the finished tasks between `after` and `end`, optionally within one range. */
@@ -64,26 +64,28 @@ export class EndedTasks {
       end,
       range,
     }: { after: RecordKey | undefined; end: RecordKey | undefined; range: number | undefined },
-  ): Promise<FoundPage> {
-    const records = all.filter(record => (this.#isAll || !isOnlyRemembered(record)) && isListed(record))
+  ): Promise<CandidatePage> {
+    const records = all.filter(
+      record => (this.#includesTombstones || !isExhaustedTombstone(record)) && isListed(record),
+    )
     const found = records.map(record => ({
       range: record.range,
       id: record.id,
-      view: () => listedView(this.#store, record, this.#isWhole),
+      view: () => listedView(this.#store, record, this.#isExport),
       kept: record.kept,
       times: record,
       life: record.life,
-      bytes: () => bytesOf(record, this.#isWhole),
+      bytes: () => bytesOf(record, this.#isExport),
     }))
-    if (this.#places.length === 0) return { found, end }
+    if (this.#finishedKeys.length === 0) return { found, end }
     // A record takes precedence over a retained result, because the task may have been recreated.
     const known = new Set(records.map(({ id }) => id))
-    const isHere = (place: RecordKey): boolean =>
+    const isInPage = (place: RecordKey): boolean =>
       (range === undefined || place.range === range) &&
-      (after === undefined || comparePlaces(place, after) > 0) &&
-      (end === undefined || comparePlaces(place, end) <= 0) &&
+      (after === undefined || compareKeys(place, after) > 0) &&
+      (end === undefined || compareKeys(place, end) <= 0) &&
       !known.has(place.id)
-    const places = this.#places.filter(isHere)
+    const places = this.#finishedKeys.filter(isInPage)
     const last = places.length > READ_MAX ? places[READ_MAX - 1] : undefined
     const kept = await this.#store.lastRuns(places.slice(0, READ_MAX).map(({ id }) => id))
     const gone = kept.map(ended => ({
@@ -94,17 +96,17 @@ export class EndedTasks {
       life: ended.life,
       bytes: () => (ended.task?.definition.payload.length ?? 0) + ended.run.body.length,
     }))
-    const both = [...found, ...gone].sort(comparePlaces)
+    const both = [...found, ...gone].sort(compareKeys)
     if (last === undefined) return { found: both, end }
-    return { found: both.filter(place => comparePlaces(place, last) <= 0), end: last }
+    return { found: both.filter(place => compareKeys(place, last) <= 0), end: last }
   }
 }
 
 function isListed({ id, definition }: LiveRecord): boolean {
-  return !isHidden(id) && !isNotice(definition) && !isPiece(definition)
+  return !isHidden(id) && !isNotice(definition) && !isChunkTask(definition)
 }
 
-function comparePlaces(a: RecordKey, b: RecordKey): number {
+function compareKeys(a: RecordKey, b: RecordKey): number {
   return a.range - b.range || (a.id < b.id ? -1 : a.id > b.id ? 1 : 0)
 }
 
@@ -120,7 +122,7 @@ export function bytesOf(record: LiveRecord, isWhole: boolean): number {
 export function listedView(store: TaskStore<LiveRun>, record: LiveRecord, isWhole: boolean): TaskView {
   const view = taskView(isWhole ? record : store.visible(record), store.node)
   if (!isWhole) return view
-  const pieces = record.runs.flatMap(piecesOf)
+  const pieces = record.runs.flatMap(referencedChunkIds)
   return {
     ...view,
     record: Buffer.from(encodeExport(record)).toString('base64'),
@@ -135,7 +137,7 @@ export function listedView(store: TaskStore<LiveRun>, record: LiveRecord, isWhol
 /**
  * A task in a listing. `kept` holds the scheduled times of its recent results, with the most recently finished last.
  */
-export interface ToldTask {
+export interface ListedTask {
   readonly view: TaskView
   readonly kept: readonly number[]
   readonly life: number
@@ -144,20 +146,20 @@ export interface ToldTask {
 }
 
 /** The number of runs to read per task in each pass, newest first. The sizes add up to FAILURES_MAX. */
-const STEPS = [1, 4, 15]
+const READ_BATCH_SIZES = [1, 4, 15]
 /** Concurrent reads of the run history. */
 const HISTORY_READS = 32
 
 export async function withLastRuns(
   store: TaskStore<LiveRun>,
   history: HistoryQueries,
-  tasks: readonly ToldTask[],
+  tasks: readonly ListedTask[],
 ): Promise<TaskView[]> {
   const found = new Map<string, Run[]>()
   const recurring = tasks.filter(({ view }) => view.schedule.kind !== 'at')
   let left = recurring.filter(({ kept }) => kept.length > 0)
   let from = 0
-  for (const step of STEPS) {
+  for (const step of READ_BATCH_SIZES) {
     if (left.length === 0) break
     const wanted = left.flatMap(({ view: { id }, kept }) =>
       kept
@@ -181,7 +183,7 @@ export async function withLastRuns(
   for (let at = 0; at < unlisted.length; at += HISTORY_READS)
     await Promise.all(
       unlisted.slice(at, at + HISTORY_READS).map(async ({ view, life }) => {
-        const runs = (await history.pastOf(view.id, FAILURES_MAX))
+        const runs = (await history.entriesOf(view.id, FAILURES_MAX))
           .filter(
             ({ ended }) => view.lastAt !== null || ended.life === life || ended.run.endedAt > view.createdAt,
           )
@@ -191,7 +193,7 @@ export async function withLastRuns(
       }),
     )
   const places = recurring.map(({ view: { id }, life }) => ({ range: store.rangeOf(id), id, life }))
-  const known = (await store.history.past?.successes.of(places)) ?? []
+  const known = (await store.history.runHistory?.successes.of(places)) ?? []
   const successes = new Map(recurring.map(({ view }, i) => [view.id, known[i]]))
   return tasks.map(({ view }) => {
     const runs = found.get(view.id)

@@ -15,28 +15,28 @@ import {
   type OpenNotes,
   type RunNotes,
 } from '../store/history/attempt-notes.ts'
-import type { PastRuns } from '../store/history/past-runs.ts'
+import type { RunHistoryStore } from '../store/history/past-runs.ts'
 import { oncePublished } from './commit-log.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import type { Missed } from './occurrences.ts'
+import type { MissedOccurrences } from './occurrences.ts'
 
 /** A running attempt's log lines are written only after it has run this long. Most attempts finish sooner. */
-const OPEN_MS = 1000
+const LIVE_WRITE_AFTER_MS = 1000
 
 export class AttemptLog {
-  readonly #past: PastRuns | undefined
+  readonly #history: RunHistoryStore | undefined
   readonly #clock: Clock
 
-  constructor(past: PastRuns | undefined, clock: Clock) {
-    this.#past = past
+  constructor(past: RunHistoryStore | undefined, clock: Clock) {
+    this.#history = past
     this.#clock = clock
   }
 
   /** Records a log line from the run's handler. */
   line(run: LiveRun, line: RunLine): void {
-    const past = this.#past
+    const past = this.#history
     if (past === undefined) return
-    if (run.place !== 'sent' && (run.record.gone || isRunEnd(run.state))) return addLate(past, run, line)
+    if (run.place !== 'sent' && (run.record.gone || isRunEnd(run.state))) return addLateLine(past, run, line)
     const notes = notesOf(run)
     notes.lines.push(line)
     notes.chars += line.line.length
@@ -44,12 +44,12 @@ export class AttemptLog {
       notes.chars -= notes.lines.shift()?.line.length ?? 0
       notes.cut++
     }
-    if (this.#clock.monotonic() - run.handedAt >= OPEN_MS) this.#write(past, run, true)
+    if (this.#clock.monotonic() - run.dispatchedAt >= LIVE_WRITE_AFTER_MS) this.#write(past, run, true)
   }
 
   /** Writes the buffered log lines of these runs, because the process is about to exit. */
   async save(runs: readonly LiveRun[]): Promise<void> {
-    const past = this.#past
+    const past = this.#history
     if (past === undefined) return
     for (const run of runs) if (run.notes !== undefined) this.#write(past, run, true)
     await past.writeNotes()
@@ -57,7 +57,7 @@ export class AttemptLog {
 
   /** Records an attempt that ended without ending its run. */
   attemptEnded(run: LiveRun, end: AttemptNote['end'], at: number, error?: string): void {
-    const past = this.#past
+    const past = this.#history
     if (past === undefined) return
     const { attempts } = notesOf(run)
     attempts.push(this.#noteOf(past, run, end, at, error))
@@ -69,7 +69,7 @@ export class AttemptLog {
 
   /** Writes the final attempt log of an ended run that the history retains. */
   ended(run: LiveRun): void {
-    const past = this.#past
+    const past = this.#history
     // A run that was never dispatched has nothing to record.
     if (past === undefined || (run.attempt === 0 && run.notes === undefined)) return
     const end = run.state === 'completed' ? 'completed' : run.state === 'unknown' ? 'lost' : 'failed'
@@ -77,38 +77,43 @@ export class AttemptLog {
     const { attempts = [], lines = [], cut = 0 } = run.notes ?? {}
     const notes: RunNotes = { attempts: [...attempts, ...last], lines, ...(cut === 0 ? {} : { cut }) }
     run.notes = undefined
-    past.note(placeOf(run), () => notes, true)
+    past.queueNotes(historyKeyOf(run), () => notes, true)
   }
 
   /**
    * Adds one history entry for a span of missed or skipped occurrences. They have no runs, so the journal does not
    * record them.
    */
-  passedOver(record: LiveRecord, state: 'missed' | 'skipped', missed: Missed, now: number): void {
+  recordOccurrencesNotRun(
+    record: LiveRecord,
+    state: 'missed' | 'skipped',
+    missed: MissedOccurrences,
+    now: number,
+  ): void {
     const { count, from, to, why, code, until } = missed
     const message = count === 1 ? why : `${count} occurrences starting at ${iso(from)}: ${why}`
-    const body = leftOutBody(state, message, from, code, until)
+    const body = notRunError(state, message, from, code, until)
     const run = Object.assign(new Run(missed.lastWithoutRun ?? to, false), { state, endedAt: now, body })
-    oncePublished(record, () => this.#past?.addHere(record, run, until !== undefined))
+    oncePublished(record, () => this.#history?.addUnjournaled(record, run, until !== undefined))
   }
 
   #noteOf(
-    past: PastRuns,
+    past: RunHistoryStore,
     { attempt, by, startedAt, actor }: LiveRun,
     end: AttemptNote['end'],
     endedAt: number,
     error?: string,
   ): AttemptNote {
     // Only the node that started an attempt knows its worker. If that node was lost, record just the node.
-    const begun = actor < 0 ? '' : (past.startNodes.nodeOf(past.startNodes.of(actor)) ?? '')
-    const node = by === undefined ? begun : by.node === '' ? past.startNodes.node : by.node
+    const startNode = actor < 0 ? '' : (past.startNodes.nodeOf(past.startNodes.of(actor)) ?? '')
+    const node = by === undefined ? startNode : by.node === '' ? past.startNodes.node : by.node
     const note = { attempt, node, worker: by?.worker ?? '', startedAt, endedAt, end }
     return error === undefined ? note : { ...note, error }
   }
 
-  #write(past: PastRuns, run: LiveRun, isOpen: boolean): void {
-    past.note(
-      placeOf(run),
+  #write(past: RunHistoryStore, run: LiveRun, isOpen: boolean): void {
+    past.queueNotes(
+      historyKeyOf(run),
       () => {
         const { attempts, lines, cut } = run.notes ?? EMPTY
         const open = isOpen && run.place === 'sent' ? [this.#noteOf(past, run, 'open', 0)] : []
@@ -120,8 +125,8 @@ export class AttemptLog {
 }
 
 /** Adds a log line from an aborted handler to its run's log, if that log has not been written yet. */
-function addLate(past: PastRuns, run: LiveRun, line: RunLine): void {
-  const lines = past.freshNotes(placeOf(run))?.lines
+function addLateLine(past: RunHistoryStore, run: LiveRun, line: RunLine): void {
+  const lines = past.pendingNotes(historyKeyOf(run))?.lines
   const chars = lines?.reduce((sum, each) => sum + each.line.length, line.line.length) ?? 0
   if (chars <= LINES_CHARS_MAX) (lines as RunLine[] | undefined)?.push(line)
 }
@@ -133,12 +138,12 @@ function notesOf(run: LiveRun): OpenNotes {
   return run.notes
 }
 
-function placeOf({ record, instant }: LiveRun): { range: number; id: string; instant: number } {
+function historyKeyOf({ record, instant }: LiveRun): { range: number; id: string; instant: number } {
   return { range: record.range, id: record.id, instant }
 }
 
 /** Encodes the error of a run that never started. With `from`, the run represents all occurrences since that time. */
-export function leftOutBody(
+export function notRunError(
   state: RunEnd,
   message: string,
   from?: number,
@@ -150,7 +155,7 @@ export function leftOutBody(
 }
 
 /** Extracts the message from an encoded error. */
-export function messageOf(body: Uint8Array): string | undefined {
+export function errorMessageOf(body: Uint8Array): string | undefined {
   try {
     const { message } = JSON.parse(Buffer.from(body).toString()) as { readonly message?: unknown }
     return typeof message === 'string' ? message.slice(0, MESSAGE_MAX) : undefined

@@ -14,31 +14,34 @@ import type { LiveRecord, LiveRun } from './live-run.ts'
 type RoomFor = (name: string, tenant?: string) => number
 
 /** The waiting records of one handler and tenant. */
-interface Line {
+interface BacklogQueue {
   readonly name: string
   readonly tenant: string | undefined
   readonly records: Set<LiveRecord>
 }
 
 /** The queues by handler and then by tenant, in round-robin order. */
-type Waiting = Map<string, Map<string | undefined, Line>>
+type QueuesByHandler = Map<string, Map<string | undefined, BacklogQueue>>
 
 /** Serving a handler stops after this many consecutive tenants have no capacity. */
-const FULL_LINES_MAX = 64
+const FULL_TENANTS_MAX = 64
 
 export class Backlog {
   readonly #heldMax: number
   readonly #dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>
-  readonly #held: Waiting = new Map()
+  readonly #held: QueuesByHandler = new Map()
   /** Overflow records, which stay in memory only until they are indexed. */
-  readonly #leaving: Waiting = new Map()
+  readonly #evictable: QueuesByHandler = new Map()
   /** The queue that holds each record. It cannot be derived, because the task's handler or tenant may have changed. */
-  readonly #places = new Map<LiveRecord, { readonly waiting: Waiting; readonly line: Line }>()
+  readonly #locations = new Map<
+    LiveRecord,
+    { readonly waiting: QueuesByHandler; readonly line: BacklogQueue }
+  >()
   #heldCount = 0
   /** The handlers that have evicted due records. */
-  #passedOver = new Set<string>()
+  #evictedHandlers = new Set<string>()
   /** The handlers that have had due records evicted since the latest reload began. */
-  #passedOverAnew = new Set<string>()
+  #evictedSinceReload = new Set<string>()
 
   /** `heldMax` is the maximum number of records that stay in memory. */
   constructor(heldMax: number, dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>) {
@@ -48,40 +51,41 @@ export class Backlog {
 
   /** The number of waiting records, including those that await eviction. */
   get size(): number {
-    return this.#places.size
+    return this.#locations.size
   }
 
   add(record: LiveRecord): void {
     const { queue: name, tenant } = record.definition
-    const place = this.#places.get(record)
+    const place = this.#locations.get(record)
     if (place?.waiting === this.#held && place.line.name === name && place.line.tenant === tenant) return
     this.remove(record)
     const free = this.#heldMax - this.#heldCount
-    const waiting = (this.#held.get(name)?.get(tenant)?.records.size ?? 0) < free ? this.#held : this.#leaving
+    const waiting =
+      (this.#held.get(name)?.get(tenant)?.records.size ?? 0) < free ? this.#held : this.#evictable
     if (waiting === this.#held) this.#heldCount++
-    const line = lineIn(waiting, name, tenant)
+    const line = ensureQueue(waiting, name, tenant)
     line.records.add(record)
-    this.#places.set(record, { waiting, line })
+    this.#locations.set(record, { waiting, line })
     this.#dispatcher().hold(name)
   }
 
   remove(record: LiveRecord): void {
-    const place = this.#places.size === 0 ? undefined : this.#places.get(record)
+    const place = this.#locations.size === 0 ? undefined : this.#locations.get(record)
     if (place === undefined) return
-    this.#places.delete(record)
+    this.#locations.delete(record)
     const { waiting, line } = place
     const { name, tenant, records } = line
     this.#dispatcher().release(name)
     if (waiting === this.#held) this.#heldCount--
     records.delete(record)
     if (records.size > 0) return
-    const lines = waiting.get(name)
-    lines?.delete(tenant)
-    if (lines?.size === 0) waiting.delete(name)
+    const queues = waiting.get(name)
+    queues?.delete(tenant)
+    if (queues?.size === 0) waiting.delete(name)
   }
 
-  isLeaving(record: LiveRecord): boolean {
-    return this.#places.get(record)?.waiting === this.#leaving
+  isEvictable(record: LiveRecord): boolean {
+    return this.#locations.get(record)?.waiting === this.#evictable
   }
 
   /**
@@ -89,29 +93,29 @@ export class Backlog {
    * round-robin.
    */
   take(room: RoomFor, each: (record: LiveRecord) => void): void {
-    for (const waiting of [this.#held, this.#leaving])
+    for (const waiting of [this.#held, this.#evictable])
       for (const name of [...waiting.keys()]) this.#takeOf(waiting, name, room, each)
   }
 
-  #takeOf(waiting: Waiting, name: string, room: RoomFor, each: (record: LiveRecord) => void): void {
+  #takeOf(waiting: QueuesByHandler, name: string, room: RoomFor, each: (record: LiveRecord) => void): void {
     // Bound the loop, because `each` may immediately add a record back.
-    let left = this.#places.size
-    for (let full = 0; left > 0 && full < FULL_LINES_MAX; ) {
-      const lines = waiting.get(name)
-      const line: Line | undefined = lines?.values().next().value
-      if (lines === undefined || line === undefined) return
+    let remaining = this.#locations.size
+    for (let full = 0; remaining > 0 && full < FULL_TENANTS_MAX; ) {
+      const queues = waiting.get(name)
+      const line: BacklogQueue | undefined = queues?.values().next().value
+      if (queues === undefined || line === undefined) return
       const { tenant, records } = line
-      if (lines.size > 1) {
-        lines.delete(tenant)
-        lines.set(tenant, line)
+      if (queues.size > 1) {
+        queues.delete(tenant)
+        queues.set(tenant, line)
       }
       if (room(name, tenant) === 0) {
         full++
-        if (lines.size === 1) return
+        if (queues.size === 1) return
         continue
       }
       full = 0
-      left--
+      remaining--
       const record = records.values().next().value as LiveRecord
       this.remove(record)
       each(record)
@@ -119,23 +123,23 @@ export class Backlog {
   }
 
   /** Handles the eviction of a record. Returns true if the record is due and must be reloaded. */
-  left(record: LiveRecord): boolean {
-    const wasLeaving = this.isLeaving(record)
-    if (wasLeaving) {
-      this.#passedOver.add(record.definition.queue)
-      this.#passedOverAnew.add(record.definition.queue)
+  onEvicted(record: LiveRecord): boolean {
+    const wasEvictable = this.isEvictable(record)
+    if (wasEvictable) {
+      this.#evictedHandlers.add(record.definition.queue)
+      this.#evictedSinceReload.add(record.definition.queue)
     }
     this.remove(record)
-    return wasLeaving
+    return wasEvictable
   }
 
-  get hasPassedOver(): boolean {
-    return this.#passedOver.size > 0
+  get hasEvicted(): boolean {
+    return this.#evictedHandlers.size > 0
   }
 
   /** Returns true if a handler with evicted records has capacity for `least` runs and no records waiting in memory. */
-  wantsBack(room: RoomFor, least: number): boolean {
-    for (const name of this.#passedOver) if (!this.#held.has(name) && room(name) >= least) return true
+  shouldReload(room: RoomFor, least: number): boolean {
+    for (const name of this.#evictedHandlers) if (!this.#held.has(name) && room(name) >= least) return true
     return false
   }
 
@@ -143,25 +147,25 @@ export class Backlog {
    * Starts a reload of the evicted records. Call the returned function afterwards, with true if all of them were
    * reloaded.
    */
-  readAgain(): (whole: boolean) => void {
-    const anew = new Set<string>()
-    this.#passedOverAnew = anew
+  beginReload(): (whole: boolean) => void {
+    const evicted = new Set<string>()
+    this.#evictedSinceReload = evicted
     return whole => {
-      if (whole) this.#passedOver = anew
+      if (whole) this.#evictedHandlers = evicted
     }
   }
 }
 
-function lineIn(waiting: Waiting, name: string, tenant: string | undefined): Line {
-  let lines = waiting.get(name)
-  if (lines === undefined) {
-    lines = new Map()
-    waiting.set(name, lines)
+function ensureQueue(waiting: QueuesByHandler, name: string, tenant: string | undefined): BacklogQueue {
+  let queues = waiting.get(name)
+  if (queues === undefined) {
+    queues = new Map()
+    waiting.set(name, queues)
   }
-  let line = lines.get(tenant)
+  let line = queues.get(tenant)
   if (line === undefined) {
     line = { name, tenant, records: new Set() }
-    lines.set(tenant, line)
+    queues.set(tenant, line)
   }
   return line
 }

@@ -8,16 +8,16 @@
  * Invariant: no occurrence runs twice. A clock that is set back to occurrences which have run finds no such history entry.
  */
 
-import { isPassing } from '../../errors.ts'
+import { isTransientStoreError } from '../../errors.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import { withSchedule } from '../../model/task/definition.ts'
 import { NEVER, NOT_YET } from '../../model/task/record.ts'
 import type { RecurringSchedule, Skip } from '../../model/task/schedule/schedule.ts'
 import { INSTANT_MAX } from '../../model/task/schedule/zone.ts'
 import { replaceDefinition } from '../../model/task/transitions.ts'
-import { awaitedOf } from '../../model/task/when.ts'
-import type { PastPage } from '../store/history/past-reader.ts'
-import { type PastRun, placeKey, placeOfPast } from '../store/history/past-run.ts'
+import { dependencyIdsOf } from '../../model/task/when.ts'
+import type { HistoryScanPage } from '../store/history/past-reader.ts'
+import { encodePosition, type HistoryRun, historyPositionOf } from '../store/history/past-run.ts'
 import type { EngineContext } from './context.ts'
 import { isFromCompletion } from './exceptions.ts'
 import type { Lifecycle } from './lifecycle.ts'
@@ -29,9 +29,9 @@ interface ClockRewindParts extends EngineContext {
 }
 
 /** Minimum time between two searches of the history, ms. */
-const PAUSE_MS = 1000
+const SEARCH_INTERVAL_MS_MIN = 1000
 const PAGE_MAX = 200
-const NO_PAGE: PastPage = { runs: [], after: undefined }
+const NO_PAGE: HistoryScanPage = { runs: [], after: undefined }
 
 export class ClockRewind {
   readonly #parts: ClockRewindParts
@@ -42,9 +42,9 @@ export class ClockRewind {
 
   constructor(parts: ClockRewindParts) {
     this.#parts = parts
-    this.#timer = new EarliestTimer(parts.clock, () => this.#begin())
-    const { past } = parts.store.history
-    if (past !== undefined) past.adopted = () => this.check()
+    this.#timer = new EarliestTimer(parts.clock, () => this.#startSearch())
+    const { runHistory: past } = parts.store.history
+    if (past !== undefined) past.onAdopted = () => this.check()
   }
 
   /**
@@ -52,7 +52,8 @@ export class ClockRewind {
    * arrive.
    */
   check(): void {
-    if (!this.#isStopped) this.#timer.by(Math.max(this.#parts.clock.monotonic(), this.#searchedAt + PAUSE_MS))
+    if (!this.#isStopped)
+      this.#timer.fireBy(Math.max(this.#parts.clock.monotonic(), this.#searchedAt + SEARCH_INTERVAL_MS_MIN))
   }
 
   /** Time until the next search, ms. Infinity if none is planned. */
@@ -76,11 +77,11 @@ export class ClockRewind {
     await this.#search
   }
 
-  #begin(): void {
+  #startSearch(): void {
     this.#searchedAt = this.#parts.clock.monotonic()
     if (this.#search !== undefined) return this.check()
     this.#search = this.#searchHistory()
-      .catch(error => (isPassing(error) ? this.check() : this.#parts.failed(error)))
+      .catch(error => (isTransientStoreError(error) ? this.check() : this.#parts.failed(error)))
       .finally(() => {
         this.#search = undefined
       })
@@ -98,7 +99,7 @@ export class ClockRewind {
     let page = NO_PAGE
     do {
       const { after } = page
-      page = await store.readPast(
+      page = await store.readHistory(
         past =>
           past.page({
             ...query,
@@ -118,12 +119,13 @@ export class ClockRewind {
     } while (page.after !== undefined)
   }
 
-  #rewind(record: LiveRecord, { ended: missed, kind, value }: PastRun): void {
+  #rewind(record: LiveRecord, { ended: missed, kind, value }: HistoryRun): void {
     const { store, lifecycle, ownership } = this.#parts
     const now = Math.floor(this.#parts.now())
     const { schedule } = record.definition
     if (record.gone || record.life !== missed.life || record.nextAt === NEVER) return
-    if (schedule.kind === 'at' || isFromCompletion(schedule) || awaitedOf(schedule) !== undefined) return
+    if (schedule.kind === 'at' || isFromCompletion(schedule) || dependencyIdsOf(schedule) !== undefined)
+      return
     const { from = NEVER, until = NOT_YET } = JSON.parse(Buffer.from(missed.run.body).toString() || '{}') as {
       from?: number
       until?: number
@@ -134,8 +136,8 @@ export class ClockRewind {
     if (schedule.skips?.some(skip => skip.from <= until && until <= skip.to) === true) return
     // The owner lacks the history entry if it was down or unreachable at the time.
     if (!ownership().owns(record.range)) {
-      const run = { kind, value, place: placeKey(placeOfPast(missed)) }
-      return store.history.past?.noted([], [{ range: record.range, run }])
+      const run = { kind, value, place: encodePosition(historyPositionOf(missed)) }
+      return store.history.runHistory?.onNotesWritten([], [{ range: record.range, run }])
     }
     // The new skip would drop a run that has not started yet.
     const hasQueuedRun = record.runs.some(
@@ -149,7 +151,7 @@ export class ClockRewind {
     // Keeping the old timestamp lets a concurrent cancellation or replacement win.
     replaceDefinition(record, definition, next, record.fired, record.hlc, store.actorOf(record))
     record.lastAt = record.kept.findLast(instant => instant <= now) ?? NOT_YET
-    lifecycle.exceptions.begin(record, now)
+    lifecycle.exceptions.startVersion(record, now)
     store.created(record)
     lifecycle.adopt(record)
   }

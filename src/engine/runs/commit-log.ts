@@ -4,10 +4,10 @@
  * replicas have the change (`engine/mesh/ranges/commits.ts`).
  */
 
-import { CarillonError, isCarillonError, isPassing } from '../../errors.ts'
+import { CarillonError, isCarillonError, isTransientStoreError } from '../../errors.ts'
 import { RecentMap } from '../../lib/fast-maps.ts'
 import { isStrict } from '../../model/task/policy.ts'
-import type { Fate, Tenure } from '../../model/task/record.ts'
+import type { ProposalOutcome, Tenure } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { Dot } from '../../model/task/versions.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
@@ -35,7 +35,7 @@ export class LogPosition {
 
   /** Adds the latest change of the record. */
   add(record: LiveRecord): void {
-    raise(this.#dotsOf(record.range), { actor: record.dotActor, n: record.dotN })
+    mergeDot(this.#dotsOf(record.range), { actor: record.dotActor, n: record.dotN })
     if (record.tenure !== undefined) this.strict.add(record.tenure)
   }
 
@@ -55,7 +55,7 @@ export class LogPosition {
 
   addAll(range: number, dots: readonly Dot[]): void {
     const known = this.#dotsOf(range)
-    for (const dot of dots) raise(known, dot)
+    for (const dot of dots) mergeDot(known, dot)
   }
 
   #dotsOf(range: number): Dot[] {
@@ -69,14 +69,14 @@ export class LogPosition {
 }
 
 /** Keeps the later dot for the actor. Avoids allocations, because a bulk call invokes this once per task. */
-function raise(known: Dot[], dot: Dot): void {
+function mergeDot(known: Dot[], dot: Dot): void {
   let at = 0
   while (at < known.length && (known[at] as Dot).actor !== dot.actor) at++
   if (at === known.length || (known[at] as Dot).n < dot.n) known[at] = dot
 }
 
 /** `replicas` is the number of replicas that have the changes. */
-export type Committed = (error: CarillonError | undefined, copies: number) => void
+export type Committed = (error: CarillonError | undefined, replicas: number) => void
 
 export interface CommitLog {
   /** Returns the position of the record's latest change, or an empty position if no record is given. */
@@ -87,11 +87,11 @@ export interface CommitLog {
    * Calls back with true when every current and former replica of the ranges has the changes, or with false after a
    * timeout.
    */
-  confirmed(position: LogPosition, done: (firm: boolean, copies: number) => void): void
+  confirmed(position: LogPosition, done: (isConfirmed: boolean, replicas: number) => void): void
   /**
    * Commits the changes that `write` makes in the task's range atomically. For a strict task, they become one proposal.
    */
-  together(task: OwnedTask, write: () => void): void
+  atomically(task: OwnedTask, write: () => void): void
   /** Delivers follow-up tasks from the outbox to their own ranges, once the record's latest change is committed. */
   deliverFollowUps(record: LiveRecord, followUps: readonly LiveRecord[]): void
 }
@@ -109,7 +109,7 @@ const UNDECIDED =
   'The task moved to another node while the change was being saved. Repeat the call to learn whether it took effect.'
 
 /** Returns the error for a call whose proposal was not committed. The node that received the call retries it. */
-export function notCommitted(fate: Fate): CarillonError {
+export function notCommitted(fate: ProposalOutcome): CarillonError {
   return new CarillonError(
     'NOT_OWNER',
     fate === 'unknown'
@@ -127,7 +127,7 @@ export function isUndecided({ message }: CarillonError): boolean {
 }
 
 /** A standalone node's position. It tracks nothing, because the next disk sync covers all earlier changes. */
-class Synced extends LogPosition {
+class SyncPosition extends LogPosition {
   override add(): void {}
 
   override addAll(): void {}
@@ -135,7 +135,7 @@ class Synced extends LogPosition {
   override addStrict(): void {}
 }
 
-const SYNCED = new Synced()
+const SYNC_POSITION = new SyncPosition()
 
 /** The commit log of a standalone node. */
 export class LocalLog implements CommitLog {
@@ -146,18 +146,18 @@ export class LocalLog implements CommitLog {
   }
 
   position(): LogPosition {
-    return SYNCED
+    return SYNC_POSITION
   }
 
   committed(_: LogPosition, done: Committed): void {
     this.#afterSync(error => done(error, 1))
   }
 
-  confirmed(_: LogPosition, done: (firm: boolean, copies: number) => void): void {
+  confirmed(_: LogPosition, done: (isConfirmed: boolean, replicas: number) => void): void {
     done(true, 1)
   }
 
-  together(_: OwnedTask, write: () => void): void {
+  atomically(_: OwnedTask, write: () => void): void {
     write()
   }
 
@@ -171,7 +171,7 @@ export class LocalLog implements CommitLog {
  * How long to wait for other replicas. A higher value delays runs while replicas are down. A lower value starts runs
  * too early under load.
  */
-const PATIENCE_MS = 250
+const REPLICA_WAIT_MS = 250
 
 interface CommitWaitParts {
   readonly clock: Clock
@@ -196,28 +196,28 @@ export class CommitWait {
   afterCommit(record: LiveRecord, done: () => void): void {
     const { clock, ownership, commitLog, store } = this.#parts
     let left = 2
-    const one = (): void => {
+    const countDown = (): void => {
       if (--left === 0 && !this.#isStopped) done()
     }
     const synced = (error?: CarillonError): void => {
-      if (error === undefined) one()
+      if (error === undefined) countDown()
       // The error is transient, such as a full disk, so wait for the next sync.
-      else if (isPassing(error)) store.afterSync(synced)
+      else if (isTransientStoreError(error)) store.afterSync(synced)
     }
     store.afterSync(synced)
-    if (!ownership().isShared) return one()
+    if (!ownership().isShared) return countDown()
     if (this.#isStopped) return
-    let isTold = false
-    const told = (): void => {
-      if (isTold) return
-      isTold = true
+    let isSettled = false
+    const stopWaiting = (): void => {
+      if (isSettled) return
+      isSettled = true
       timer.cancel()
       this.#timers.delete(timer)
-      one()
+      countDown()
     }
-    const timer = clock.setTimer(PATIENCE_MS, told)
+    const timer = clock.setTimer(REPLICA_WAIT_MS, stopWaiting)
     this.#timers.add(timer)
-    commitLog().committed(commitLog().position(record), told)
+    commitLog().committed(commitLog().position(record), stopWaiting)
   }
 
   stop(): void {
@@ -233,9 +233,9 @@ export class CommitWait {
 // because the next epoch holder may emit it.
 
 /** Limits memory use, because each waiting event holds a run view. */
-const WAITING_MAX = 10_000
+const WAITING_EVENTS_MAX = 10_000
 /** How many times an event waits for its commit. Each wait lasts a few seconds. */
-const TRIES = 1000
+const COMMIT_WAITS_MAX = 1000
 
 export interface LateEventsParts {
   readonly events: Events
@@ -254,17 +254,18 @@ export class LateEvents {
    * Calls `emit` once the position is committed. `why` is the previous wait's error, and `handler` is the handler of
    * the event's run.
    */
-  wait(handler: string, position: LogPosition, why: CarillonError, tell: () => void, tries = 1): void {
+  wait(handler: string, position: LogPosition, why: CarillonError, emit: () => void, tries = 1): void {
     const { events, commitLog } = this.#parts
-    const mayPass =
-      (isPassing(why) || isCarillonError(why, 'NOT_DURABLE')) &&
+    const isTransient =
+      (isTransientStoreError(why) || isCarillonError(why, 'NOT_DURABLE')) &&
       [...position.strict].every(({ isOpen }) => isOpen)
-    if (!mayPass || this.#waiting >= WAITING_MAX || tries > TRIES) return events.watcher?.lost(handler)
+    if (!isTransient || this.#waiting >= WAITING_EVENTS_MAX || tries > COMMIT_WAITS_MAX)
+      return events.watcher?.countDropped(handler)
     this.#waiting++
     commitLog().committed(position, error => {
       this.#waiting--
-      if (error === undefined) tell()
-      else this.wait(handler, position, error, tell, tries + 1)
+      if (error === undefined) emit()
+      else this.wait(handler, position, error, emit, tries + 1)
     })
   }
 }

@@ -1,6 +1,6 @@
 /** The services that all parts of one engine share. */
 
-import type { Zones } from '../../model/task/schedule/zone.ts'
+import type { ZoneLookup } from '../../model/task/schedule/zone.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Events } from '../events/events.ts'
@@ -25,7 +25,7 @@ export interface EngineContext extends Turn {
   readonly clock: Clock
   readonly random: Random
   readonly events: Events
-  readonly zones: Zones | undefined
+  readonly zones: ZoneLookup | undefined
   /** Ownership and the commit log are functions, because a mesh replaces both when the engine starts. */
   readonly ownership: () => Ownership
   readonly commitLog: () => CommitLog

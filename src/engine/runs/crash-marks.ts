@@ -7,35 +7,35 @@
  * workflow step first.
  */
 
-import { bothEnds } from '../../lib/text.ts'
+import { truncateMiddle } from '../../lib/text.ts'
 import { CRASH_MARK } from '../../model/task/compatibility-codec.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import type { LiveRun } from './live-run.ts'
 
 /** A run may lose this many attempts to crashes, even if its retry policy allows fewer attempts. */
-export const LOST_MAX = 5
+export const LOST_ATTEMPTS_MAX = 5
 
 const CODE = 'ATTEMPT_LOST'
-const ALONE = 'BegunAlone'
+const QUARANTINED = 'BegunAlone'
 
-const ALONE_BODY = bodyOf({
-  name: ALONE,
+const QUARANTINED_BODY = bodyOf({
+  name: QUARANTINED,
   message:
     'A process crashed and may have been executing this run. The affected runs were restarted one at a time to find the cause.',
   code: CODE,
 })
 
 /** Sets or clears the mark which records that the run started in quarantine. */
-export function mark(run: LiveRun, isAlone: boolean): void {
+export function setCrashMark(run: LiveRun, isQuarantined: boolean): void {
   if (run.isFenced) return
-  run.fence = isAlone ? CRASH_MARK.isolated : CRASH_MARK.none
-  if (isAlone) run.body = ALONE_BODY
+  run.fence = isQuarantined ? CRASH_MARK.isolated : CRASH_MARK.none
+  if (isQuarantined) run.body = QUARANTINED_BODY
 }
 
 /** Encodes the error for an attempt whose outcome is unknown. */
 export function lostError(why: string): Uint8Array {
-  return bodyOf({ name: 'AttemptLost', message: bothEnds(why, WHY_BYTES_MAX), code: CODE })
+  return bodyOf({ name: 'AttemptLost', message: truncateMiddle(why, CAUSE_BYTES_MAX), code: CODE })
 }
 
 export const DISCONNECTED = 'the worker disconnected while this attempt was running'
@@ -46,30 +46,30 @@ export function wasDisconnected({ body }: LiveRun): boolean {
 }
 
 /** Returns true if the next crash would be blamed on the run. */
-export function isMarked({ isFenced, fence }: LiveRun): boolean {
+export function hasCrashMark({ isFenced, fence }: LiveRun): boolean {
   return !isFenced && fence === CRASH_MARK.isolated
 }
 
 /** Returns true if the outcome of the run's latest attempt is unknown. */
 export function wasLost({ body }: LiveRun): boolean {
-  return body.length > 0 && nameOf(body) !== undefined
+  return body.length > 0 && lostErrorName(body) !== undefined
 }
 
 /**
  * Returns true if the latest attempt was lost in quarantine. A requeued attempt does not count, and still has the error
  * written at its start.
  */
-export function wasLostAlone(run: LiveRun): boolean {
-  if (!isMarked(run) || run.body.length === 0) return false
-  const name = nameOf(run.body)
-  return name !== undefined && name !== ALONE
+export function wasLostInQuarantine(run: LiveRun): boolean {
+  if (!hasCrashMark(run) || run.body.length === 0) return false
+  const name = lostErrorName(run.body)
+  return name !== undefined && name !== QUARANTINED
 }
 
 /**
  * Returns true if the latest attempt completed a step, which shows that the run does not always crash at the same
  * point.
  */
-export function gotFurther({ steps, startedAt }: LiveRun): boolean {
+export function madeProgress({ steps, startedAt }: LiveRun): boolean {
   for (const { kind, state, at } of steps?.values() ?? [])
     if (state === 'done' && at >= startedAt && kind !== 'begin' && kind !== 'message' && kind !== 'child')
       return true
@@ -77,14 +77,14 @@ export function gotFurther({ steps, startedAt }: LiveRun): boolean {
 }
 
 /** Marks the run as poison, so that it is not retried, and returns its error. */
-export function setAside(run: LiveRun, id: string): Uint8Array {
+export function markAsPoison(run: LiveRun, id: string): Uint8Array {
   run.fence = CRASH_MARK.poison
   const { message: why } = JSON.parse(Buffer.from(run.body).toString()) as WireError
-  const message = `Two workers crashed while executing this run, so it is not retried automatically. Fix the handler, then call retry("${id}"). Last crash: ${bothEnds(why, ASIDE_WHY_BYTES_MAX)}`
+  const message = `Two workers crashed while executing this run, so it is not retried automatically. Fix the handler, then call retry("${id}"). Last crash: ${truncateMiddle(why, POISON_CAUSE_BYTES_MAX)}`
   return bodyOf({ name: 'SetAside', message, code: CODE })
 }
 
-export function isSetAside({ isFenced, fence }: LiveRun): boolean {
+export function isPoison({ isFenced, fence }: LiveRun): boolean {
   return !isFenced && fence === CRASH_MARK.poison
 }
 
@@ -93,23 +93,25 @@ export function isSetAside({ isFenced, fence }: LiveRun): boolean {
  * same time in each attempt. Long runs get a short fixed period, because other quarantined runs would wait too long.
  */
 export function quarantineMs(ranMs: number): number {
-  return ranMs > LONG_MS ? LONG_TRIAL_MS : TRIAL_MS_MIN + Math.max(0, ranMs) * TRIAL_SHARE
+  return ranMs > LONG_RUN_MS
+    ? LONG_RUN_QUARANTINE_MS
+    : QUARANTINE_MS_MIN + Math.max(0, ranMs) * QUARANTINE_FACTOR
 }
 
-const TRIAL_MS_MIN = 250
-const TRIAL_SHARE = 1.5
-const LONG_MS = 20_000
-const LONG_TRIAL_MS = 3000
+const QUARANTINE_MS_MIN = 250
+const QUARANTINE_FACTOR = 1.5
+const LONG_RUN_MS = 20_000
+const LONG_RUN_QUARANTINE_MS = 3000
 
 function bodyOf(error: WireError): Uint8Array {
   return Buffer.from(errorText(error))
 }
 
 /** Returns the name of an ATTEMPT_LOST error, or undefined if the body is a result or any other error. */
-function nameOf(body: Uint8Array): string | undefined {
+function lostErrorName(body: Uint8Array): string | undefined {
   const text = Buffer.from(body.buffer, body.byteOffset, body.length)
   // Avoid parsing the results and errors of handlers, which may be large.
-  if (body.length > BYTES_MAX || !text.includes(`"${CODE}"`)) return undefined
+  if (body.length > LOST_ERROR_BYTES_MAX || !text.includes(`"${CODE}"`)) return undefined
   try {
     const { name, code } = JSON.parse(text.toString()) as Partial<WireError>
     return code === CODE ? name : undefined
@@ -118,7 +120,7 @@ function nameOf(body: Uint8Array): string | undefined {
   }
 }
 
-const BYTES_MAX = 1024
+const LOST_ERROR_BYTES_MAX = 1024
 /** The cause of a crash is truncated, because it can contain arbitrary output from user code. */
-const WHY_BYTES_MAX = 800
-const ASIDE_WHY_BYTES_MAX = 300
+const CAUSE_BYTES_MAX = 800
+const POISON_CAUSE_BYTES_MAX = 300

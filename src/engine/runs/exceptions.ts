@@ -18,15 +18,19 @@
  */
 
 import type { Definition } from '../../model/task/definition.ts'
-import { type Missed, passedUpTo } from '../../model/task/misfire.ts'
+import { elapsedOccurrences, type MissedOccurrences } from '../../model/task/misfire.ts'
 import { NEVER, NOT_YET } from '../../model/task/record.ts'
 import type { CalendarsByName } from '../../model/task/schedule/calendars/calendar.ts'
-import { Exceptions, MOVE_MS_MAX, SKIPPED_TEXT } from '../../model/task/schedule/calendars/exceptions.ts'
+import {
+  MOVE_MS_MAX,
+  ScheduleExceptions,
+  SKIPPED_TEXT,
+} from '../../model/task/schedule/calendars/exceptions.ts'
 import { missingCalendar } from '../../model/task/schedule/calendars/names.ts'
 import type { Recurrence } from '../../model/task/schedule/recurrence.ts'
 import { calendarsOf, type RecurringSchedule } from '../../model/task/schedule/schedule.ts'
-import type { Zones } from '../../model/task/schedule/zone.ts'
-import { maxOf, passOver } from '../../model/task/transitions.ts'
+import type { ZoneLookup } from '../../model/task/schedule/zone.ts'
+import { advanceSchedule, maxOccurrencesOf } from '../../model/task/transitions.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { isEarly, type LiveRecord, type LiveRun } from './live-run.ts'
 
@@ -45,35 +49,35 @@ export interface NodeCalendars {
 interface ExceptionParts {
   readonly store: TaskStore<LiveRun>
   readonly calendars: NodeCalendars
-  readonly zones: Zones | undefined
+  readonly zones: ZoneLookup | undefined
   /** Returns the current time in fractional epoch ms. */
   readonly now: () => number
   /** Returns the task's recurrence before calendars and skips are applied. */
-  readonly own: (definition: Definition) => Recurrence
+  readonly baseRecurrence: (definition: Definition) => Recurrence
   readonly settle: (record: LiveRecord) => void
   /**
    * Called when the schedule advanced without opening a run. `passed` describes excluded occurrences to record in the
    * history.
    */
-  readonly looked: (record: LiveRecord, passed: Missed | undefined) => void
+  readonly onAdvanced: (record: LiveRecord, passed: MissedOccurrences | undefined) => void
   /** Ends a run as skipped before it starts. `why` is shown to users. */
-  readonly leaveOut: (run: LiveRun, why: string, code?: 'calendar' | 'skip') => void
+  readonly skipRun: (run: LiveRun, why: string, code?: 'calendar' | 'skip') => void
   /** Moves a run that was created early to hold a message, because the task's next occurrence has changed. */
-  readonly moveEarly: (run: LiveRun) => void
+  readonly moveEarlyRun: (run: LiveRun) => void
 }
 
 /** The fields of a record that determine its occurrences. */
 export type TaskTimes = Pick<LiveRecord, 'definition' | 'next' | 'lastAt' | 'closed'>
 
 /** The minimum interval between checks of a task during excluded time. Each check costs a write. */
-const LOOK_MS = 10_000
+const RECHECK_INTERVAL_MS = 10_000
 /**
  * Bounds the check interval of a task that moves excluded occurrences. The interval is a quarter of the time to the
  * next occurrence.
  */
-const MOVING_MS = { least: 300_000, most: 6 * 3_600_000 }
+const MOVED_RECHECK_MS = { least: 300_000, most: 6 * 3_600_000 }
 /** Consecutive excluded occurrences get a history entry at most this often. */
-const NOTED_MS = 3_600_000
+const HISTORY_INTERVAL_MS = 3_600_000
 const NO_CALENDARS: CalendarsByName = new Map()
 
 export class TaskExceptions {
@@ -81,7 +85,7 @@ export class TaskExceptions {
   readonly calendars: NodeCalendars
   /** Due records that are waiting for the calendars to load. */
   readonly #waiting = new Set<LiveRecord>()
-  readonly #made = new WeakMap<Definition, readonly [CalendarsByName, Exceptions]>()
+  readonly #cache = new WeakMap<Definition, readonly [CalendarsByName, ScheduleExceptions]>()
 
   constructor(parts: ExceptionParts) {
     this.#parts = parts
@@ -89,14 +93,19 @@ export class TaskExceptions {
   }
 
   /** Returns the task's calendar and skip rules, or undefined if one of its calendars is missing or not loaded. */
-  of(definition: Definition): Exceptions | undefined {
+  of(definition: Definition): ScheduleExceptions | undefined {
     const schedule = scheduleOf(definition)
     const calendars = this.#calendarsFor(definition)
     if (calendars === undefined || missingCalendar(schedule, calendars) !== undefined) return undefined
-    const [before, known] = this.#made.get(definition) ?? []
+    const [before, known] = this.#cache.get(definition) ?? []
     if (before === calendars) return known
-    const made = new Exceptions(schedule, this.#parts.own(definition), calendars, this.#parts.zones)
-    this.#made.set(definition, [calendars, made])
+    const made = new ScheduleExceptions(
+      schedule,
+      this.#parts.baseRecurrence(definition),
+      calendars,
+      this.#parts.zones,
+    )
+    this.#cache.set(definition, [calendars, made])
     return made
   }
 
@@ -106,7 +115,10 @@ export class TaskExceptions {
 
   /** Returns the recurrence with calendars and skips applied, or the base recurrence if a calendar is unavailable. */
   recurrence(times: TaskTimes): Recurrence {
-    return this.of(times.definition)?.recurrence(ranAt(times)) ?? this.#parts.own(times.definition)
+    return (
+      this.of(times.definition)?.recurrence(lastReachedAt(times)) ??
+      this.#parts.baseRecurrence(times.definition)
+    )
   }
 
   /** Returns the next occurrence to run, which may be in the past, or NEVER if none is known. */
@@ -118,7 +130,7 @@ export class TaskExceptions {
     if (isFromCompletion(schedule)) return afterCompletion(exceptions, schedule, next)
     const isFirst = schedule.first !== undefined && lastAt === NOT_YET && next <= definition.madeAt
     if (isFirst && exceptions.opensAt(next) === next && exceptions.skipAt(next) === undefined) return next
-    return exceptions.recurrence(ranAt(times)).next(doneUpTo(times)) ?? NEVER
+    return exceptions.recurrence(lastReachedAt(times)).next(lastProcessedAt(times)) ?? NEVER
   }
 
   /** Returns the next run time to show to users, which is never earlier than the task's next check. */
@@ -127,43 +139,43 @@ export class TaskExceptions {
   }
 
   /** Resolves when the calendars are loaded or the fetch has failed. */
-  async learn(): Promise<void> {
+  async loadCalendars(): Promise<void> {
     if (this.calendars.known() === undefined) await this.calendars.refresh().catch(() => undefined)
   }
 
   /** Initializes a new version of the task, whose occurrences start after `since`. */
-  begin(record: LiveRecord, since: number): void {
+  startVersion(record: LiveRecord, since: number): void {
     const { definition, next } = record
     if (next === NEVER || isFromCompletion(scheduleOf(definition))) return
     // `closed` holds the version's starting point because, unlike `lastAt`, it is not visible to users.
     record.closed = Math.min(since, next - 1)
     if (scheduleOf(definition).otherwise !== undefined)
-      record.next = Math.min(next, this.lookAfter(record, doneUpTo(record)))
+      record.next = Math.min(next, this.nextCheckAt(record, lastProcessedAt(record)))
   }
 
   /**
    * Returns when to check the task next, given that occurrences up to `after` are processed. Returns NEVER if none
    * remain.
    */
-  lookAfter(times: TaskTimes, after: number): number {
+  nextCheckAt(times: TaskTimes, after: number): number {
     const { definition } = times
     const { otherwise } = scheduleOf(definition)
     const now = Math.max(after, Math.floor(this.#parts.now()))
     const exceptions = this.of(definition)
     if (exceptions === undefined) return after + 1
-    const own = this.#parts.own(definition)
+    const own = this.#parts.baseRecurrence(definition)
     const ownNext = own.next(after) ?? NEVER
-    const next = exceptions.recurrence(ranAt(times)).next(after) ?? NEVER
+    const next = exceptions.recurrence(lastReachedAt(times)).next(after) ?? NEVER
     // With `otherwise: 'previous'`, the final occurrences may have been moved to before `after`.
     const isOver =
       ownNext === NEVER || (otherwise === 'previous' && own.next(after + MOVE_MS_MAX) === undefined)
     if (next === NEVER && isOver) return NEVER
-    const at = Math.min(next, Math.max(ownNext, now + LOOK_MS))
-    return otherwise === undefined ? at : Math.min(at, now + pauseBefore(at - now))
+    const at = Math.min(next, Math.max(ownNext, now + RECHECK_INTERVAL_MS))
+    return otherwise === undefined ? at : Math.min(at, now + recheckDelayMs(at - now))
   }
 
   /** Starts fetching a loaded record's calendars, so that they are ready if this node takes the task over. */
-  prepare({ definition }: LiveRecord): void {
+  prefetchCalendars({ definition }: LiveRecord): void {
     this.#calendarsFor(definition)
   }
 
@@ -171,30 +183,31 @@ export class TaskExceptions {
    * Updates the schedule position of a record that this node owns. Returns true if the lifecycle must not process the
    * record now.
    */
-  holds(record: LiveRecord, now: number): boolean {
-    this.#leaveOutSkipped(record)
+  intercepts(record: LiveRecord, now: number): boolean {
+    this.#endSkippedRuns(record)
     if (record.gone) return true
     const { definition, next, lastAt, paused } = record
     const unstarted = next <= lastAt ? unstartedOf(record) : undefined
-    const isLeft = next <= lastAt && (unstarted !== undefined || !isFromCompletion(scheduleOf(definition)))
-    if (!isLeft && (paused || record.nextAt > now)) return false
-    if (this.#calendarsFor(definition) === undefined) return this.#wait(record)
-    if (isLeft) this.#takeBack(record, unstarted)
+    const needsRepair =
+      next <= lastAt && (unstarted !== undefined || !isFromCompletion(scheduleOf(definition)))
+    if (!needsRepair && (paused || record.nextAt > now)) return false
+    if (this.#calendarsFor(definition) === undefined) return this.#waitForCalendars(record)
+    if (needsRepair) this.#repairLegacyRun(record, unstarted)
     if (!record.gone && !paused && record.nextAt <= now) this.isDue(record, now)
     return record.gone
   }
 
-  #leaveOutSkipped(record: LiveRecord): void {
+  #endSkippedRuns(record: LiveRecord): void {
     if (scheduleOf(record.definition).skips === undefined) return
     for (const run of [...record.runs]) {
       const waits =
         run.state === 'queued' && run.attempt === 0 && (run.place === 'idle' || run.place === 'queued')
       if (waits && !record.gone && record.isOpen(run) && wasSkipped(run))
-        this.#parts.leaveOut(run, SKIPPED_TEXT, 'skip')
+        this.#parts.skipRun(run, SKIPPED_TEXT, 'skip')
     }
   }
 
-  #wait(record: LiveRecord): true {
+  #waitForCalendars(record: LiveRecord): true {
     const { store, settle } = this.#parts
     const isFirst = this.#waiting.size === 0
     this.#waiting.add(record)
@@ -208,21 +221,21 @@ export class TaskExceptions {
   }
 
   /** Repairs a stored record for which a version before 0.3.0 opened a run of the placeholder interval. */
-  #takeBack(record: LiveRecord, run: LiveRun | undefined): void {
+  #repairLegacyRun(record: LiveRecord, run: LiveRun | undefined): void {
     const { definition, lastAt } = record
     const schedule = scheduleOf(definition)
     const exceptions = this.of(definition)
     const isAnyTime = isFromCompletion(schedule) || (schedule.first !== undefined && record.fired === 1)
-    const isInstant = isAnyTime || exceptions?.recurrence().next(lastAt - 1) === lastAt
-    const against = exceptions?.against(lastAt)?.text
-    const isWrong = run !== undefined && (exceptions === undefined || against !== undefined || !isInstant)
+    const isOccurrence = isAnyTime || exceptions?.recurrence().next(lastAt - 1) === lastAt
+    const against = exceptions?.exclusionAt(lastAt)?.text
+    const isWrong = run !== undefined && (exceptions === undefined || against !== undefined || !isOccurrence)
     if (!isFromCompletion(schedule)) {
-      const isCounted = record.fired - Number(isWrong) >= maxOf(schedule)
-      record.next = isCounted ? NEVER : this.lookAfter(record, lastAt)
-      this.#parts.looked(record, undefined)
+      const isCounted = record.fired - Number(isWrong) >= maxOccurrencesOf(schedule)
+      record.next = isCounted ? NEVER : this.nextCheckAt(record, lastAt)
+      this.#parts.onAdvanced(record, undefined)
     }
     if (isWrong)
-      this.#parts.leaveOut(
+      this.#parts.skipRun(
         run,
         against ?? "an older node created this run at a time that is not in the task's schedule",
       )
@@ -241,7 +254,7 @@ export class TaskExceptions {
       const calendars = this.#calendarsFor(definition)
       const name = calendars && missingCalendar(schedule, calendars)
       if (name !== undefined) this.calendars.missing(name, record.id)
-      return this.#later(record, now + LOOK_MS)
+      return this.#postpone(record, now + RECHECK_INTERVAL_MS)
     }
     const due = this.upcoming(record)
     if (due > now && isFromCompletion(schedule)) {
@@ -249,61 +262,63 @@ export class TaskExceptions {
       // occurrence.
       const opensAt = exceptions.opensAt(record.next)
       const isSkipped = (exceptions.skipAt(opensAt)?.to ?? NEVER) <= now
-      const at = isSkipped ? due : Math.min(due, now + LOOK_MS, opensAt > now ? opensAt : NEVER)
-      return this.#later(record, now >= (schedule.end ?? NEVER) ? NEVER : at)
+      const at = isSkipped ? due : Math.min(due, now + RECHECK_INTERVAL_MS, opensAt > now ? opensAt : NEVER)
+      return this.#postpone(record, now >= (schedule.end ?? NEVER) ? NEVER : at)
     }
-    if (due > now) return this.#leaveOut(record, exceptions, now)
+    if (due > now) return this.#skipExcluded(record, exceptions, now)
     const opensAt = now - due > definition.policy.misfire.afterMs ? exceptions.opensAt(now) : now
-    if (opensAt > now) return this.#later(record, Math.min(opensAt, now + pauseBefore(opensAt - now)))
+    if (opensAt > now) return this.#postpone(record, Math.min(opensAt, now + recheckDelayMs(opensAt - now)))
     record.next = due
     this.#checkEarly(record)
     return true
   }
 
   /** Skips all occurrences up to `now`, because they are excluded. */
-  #leaveOut(record: LiveRecord, exceptions: Exceptions, now: number): false {
+  #skipExcluded(record: LiveRecord, exceptions: ScheduleExceptions, now: number): false {
     const { definition, lastAt } = record
     const isMoved = scheduleOf(definition).otherwise !== undefined
-    const all = isMoved ? exceptions.unskipped(ranAt(record)) : this.#parts.own(definition)
-    const first = all.next(doneUpTo(record)) ?? NEVER
-    const next = this.lookAfter(record, now)
-    if (first > now) return this.#later(record, next)
-    const passed = passedUpTo(all, first, now)
-    const { code, text: why } = exceptions.against(passed.to) ?? {
+    const all = isMoved ? exceptions.unskipped(lastReachedAt(record)) : this.#parts.baseRecurrence(definition)
+    const first = all.next(lastProcessedAt(record)) ?? NEVER
+    const next = this.nextCheckAt(record, now)
+    if (first > now) return this.#postpone(record, next)
+    const passed = elapsedOccurrences(all, first, now)
+    const { code, text: why } = exceptions.exclusionAt(passed.to) ?? {
       code: 'calendar',
       text: 'a calendar excludes this time',
     }
-    const isNoted =
-      passed.to - lastAt >= NOTED_MS || exceptions.against(lastAt) === undefined || next === NEVER
-    passOver(record, passed.to, next)
-    return this.#later(record, next, isNoted ? { ...passed, why, code } : undefined)
+    const shouldRecord =
+      passed.to - lastAt >= HISTORY_INTERVAL_MS ||
+      exceptions.exclusionAt(lastAt) === undefined ||
+      next === NEVER
+    advanceSchedule(record, passed.to, next)
+    return this.#postpone(record, next, shouldRecord ? { ...passed, why, code } : undefined)
   }
 
-  #later(record: LiveRecord, at: number, passed?: Missed): false {
+  #postpone(record: LiveRecord, at: number, passed?: MissedOccurrences): false {
     record.next = at
-    this.#parts.looked(record, passed)
+    this.#parts.onAdvanced(record, passed)
     if (!record.gone) this.#checkEarly(record)
     return false
   }
 
   /** Returns the scheduled time for a run that is created early to hold a message. */
-  earlyAt(record: LiveRecord): number {
+  earlyRunAt(record: LiveRecord): number {
     const at = this.nextRunAt(record)
     return at === NEVER ? record.nextAt : at
   }
 
   #checkEarly(record: LiveRecord): void {
     const early = record.runs.find(run => isEarly(run) && record.isOpen(run))
-    if (early !== undefined && early.instant !== this.earlyAt(record)) this.#parts.moveEarly(early)
+    if (early !== undefined && early.instant !== this.earlyRunAt(record)) this.#parts.moveEarlyRun(early)
   }
 
   /** Skips the occurrences that passed while the task was paused, and returns their span. */
-  passPause(record: LiveRecord, now: number): Omit<Missed, 'why'> | undefined {
+  skipPausedOccurrences(record: LiveRecord, now: number): Omit<MissedOccurrences, 'why'> | undefined {
     const recurrence = this.recurrence(record)
-    const first = recurrence.next(doneUpTo(record)) ?? NEVER
+    const first = recurrence.next(lastProcessedAt(record)) ?? NEVER
     if (first > now) return undefined
-    const passed = passedUpTo(recurrence, first, now)
-    passOver(record, passed.to, this.lookAfter(record, now))
+    const passed = elapsedOccurrences(recurrence, first, now)
+    advanceSchedule(record, passed.to, this.nextCheckAt(record, now))
     return passed
   }
 }
@@ -337,7 +352,7 @@ export function isFromCompletion(schedule: RecurringSchedule): boolean {
  * Returns the time up to which all occurrences are processed. `closed` marks the start of the version only for extended
  * schedules.
  */
-export function doneUpTo({ definition, next, lastAt, closed }: TaskTimes): number {
+export function lastProcessedAt({ definition, next, lastAt, closed }: TaskTimes): number {
   if (!definition.hasExtendedSchedule) return Math.max(lastAt, next - 1)
   return Math.max(lastAt, closed === NOT_YET ? Math.min(Math.floor(definition.madeAt), next - 1) : closed)
 }
@@ -345,12 +360,12 @@ export function doneUpTo({ definition, next, lastAt, closed }: TaskTimes): numbe
 /** Returns the schedule as shown in task lists, without the skips that have passed. */
 export function withoutPastSkips(times: TaskTimes): RecurringSchedule {
   const { skips: all, ...schedule } = scheduleOf(times.definition)
-  const skips = all?.filter(({ to }) => to > doneUpTo(times)) ?? []
+  const skips = all?.filter(({ to }) => to > lastProcessedAt(times)) ?? []
   return skips.length === 0 ? schedule : { ...schedule, skips }
 }
 
 /** Returns the latest occurrence reached under the current version of the schedule. */
-function ranAt({ lastAt, closed }: TaskTimes): number | undefined {
+function lastReachedAt({ lastAt, closed }: TaskTimes): number | undefined {
   return lastAt > NOT_YET && lastAt >= closed ? lastAt : undefined
 }
 
@@ -362,15 +377,15 @@ function unstartedOf(record: LiveRecord): LiveRun | undefined {
     : undefined
 }
 
-function pauseBefore(ms: number): number {
-  return Math.floor(Math.min(MOVING_MS.most, Math.max(MOVING_MS.least, ms / 4)))
+function recheckDelayMs(ms: number): number {
+  return Math.floor(Math.min(MOVED_RECHECK_MS.most, Math.max(MOVED_RECHECK_MS.least, ms / 4)))
 }
 
 /**
  * Returns the next run time of an interval that counts from completion. Such a task has no fixed occurrences, so it
  * runs as soon as its calendars allow. A skip counts as a run that took no time.
  */
-function afterCompletion(exceptions: Exceptions, schedule: RecurringSchedule, next: number): number {
+function afterCompletion(exceptions: ScheduleExceptions, schedule: RecurringSchedule, next: number): number {
   const everyMs = schedule.kind === 'every' ? schedule.everyMs : 0
   let at = exceptions.opensAt(next)
   for (let skip = exceptions.skipAt(at); skip !== undefined; skip = exceptions.skipAt(at))

@@ -13,25 +13,25 @@ interface HeldOutcomesParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   readonly isInDoubt: (range: number) => boolean
   /** Called with a held outcome once ownership is known. `attempt` is the number of the attempt that produced it. */
-  readonly known: (run: LiveRun, attempt: number, outcome: OutcomeMessage) => void
+  readonly onReleased: (run: LiveRun, attempt: number, outcome: OutcomeMessage) => void
 }
 
-interface Held {
+interface HeldOutcome {
   readonly attempt: number
   readonly outcome: OutcomeMessage
 }
 
 /** Held outcomes are also polled, because uncertainty about ownership can expire without an event. */
-const LOOK_MS = 500
+const POLL_INTERVAL_MS = 500
 
 export class HeldOutcomes {
   readonly #parts: HeldOutcomesParts
-  readonly #held = new Map<LiveRun, Held>()
+  readonly #held = new Map<LiveRun, HeldOutcome>()
   readonly #earliestTimer: EarliestTimer
 
   constructor(parts: HeldOutcomesParts) {
     this.#parts = parts
-    this.#earliestTimer = new EarliestTimer(parts.clock, () => this.settle())
+    this.#earliestTimer = new EarliestTimer(parts.clock, () => this.releaseResolved())
   }
 
   has(run: LiveRun): boolean {
@@ -39,7 +39,7 @@ export class HeldOutcomes {
   }
 
   /** Returns true if any run in the range has a held outcome. */
-  hasSome(range: number): boolean {
+  hasInRange(range: number): boolean {
     for (const { record } of this.#held.keys()) if (record.range === range) return true
     return false
   }
@@ -49,21 +49,21 @@ export class HeldOutcomes {
     if (!this.#parts.isInDoubt(run.record.range)) return false
     // Copy the bytes, because the message buffer is valid only for this turn.
     const followUps = outcome.followUps.map(each => each.slice())
-    const kept = { ...outcome, body: outcome.body.slice(), followUps }
-    this.#held.set(run, { attempt: run.attempt, outcome: kept })
-    this.#earliestTimer.by(this.#parts.clock.monotonic() + LOOK_MS)
+    const copy = { ...outcome, body: outcome.body.slice(), followUps }
+    this.#held.set(run, { attempt: run.attempt, outcome: copy })
+    this.#earliestTimer.fireBy(this.#parts.clock.monotonic() + POLL_INTERVAL_MS)
     return true
   }
 
   /** Releases the outcomes of ranges whose ownership is now known. */
-  settle(): void {
+  releaseResolved(): void {
     if (this.#held.size === 0) return
     for (const [run, { attempt, outcome }] of [...this.#held]) {
       if (this.#parts.isInDoubt(run.record.range)) continue
       this.#held.delete(run)
-      this.#parts.known(run, attempt, outcome)
+      this.#parts.onReleased(run, attempt, outcome)
     }
-    if (this.#held.size > 0) this.#earliestTimer.by(this.#parts.clock.monotonic() + LOOK_MS)
+    if (this.#held.size > 0) this.#earliestTimer.fireBy(this.#parts.clock.monotonic() + POLL_INTERVAL_MS)
   }
 
   stop(): void {

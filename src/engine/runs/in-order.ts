@@ -21,7 +21,7 @@ import { Heap } from '../../lib/heap.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
-import { CLOCKS_APART_MS, type Clock } from '../../ports/clock.ts'
+import { CLOCK_SKEW_TOLERANCE_MS, type Clock } from '../../ports/clock.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { DueLoader } from '../timers/due-loader.ts'
@@ -44,7 +44,7 @@ interface OrderedTasksParts {
 }
 
 /** A task's position in its sequence. */
-interface Place {
+interface SequenceEntry {
   readonly id: string
   /**
    * When the task became due or was accepted, whichever is later, in epoch ms. Zero if the task has already started.
@@ -62,10 +62,10 @@ interface Sequence {
   readonly key: string
   readonly range: number
   /** The IDs of the active tasks. */
-  readonly current: string[]
-  readonly waiting: Map<string, Place>
+  readonly active: string[]
+  readonly waiting: Map<string, SequenceEntry>
   /** The waiting tasks in execution order. May contain stale entries that are no longer in `waiting`. */
-  readonly order: Heap<Place>
+  readonly order: Heap<SequenceEntry>
   /** The IDs of delayed tasks that have become due. */
   readonly reached: Set<string>
 }
@@ -81,10 +81,10 @@ interface Sleeper {
 export class OrderedTasks {
   readonly #parts: OrderedTasksParts
   /** The sequences, keyed by handler and tenant. */
-  readonly #all = new Map<string, Sequence>()
+  readonly #sequences = new Map<string, Sequence>()
   readonly #ranges = new Map<number, Set<Sequence>>()
   /** The sequences that may be able to activate a task. */
-  #free = new Set<Sequence>()
+  #ready = new Set<Sequence>()
   readonly #sleepers = new Heap<Sleeper>([], (a, b) => a.at - b.at)
   readonly #earliestTimer: EarliestTimer
   #waiting = 0
@@ -105,7 +105,7 @@ export class OrderedTasks {
 
   /** Counts the waiting tasks of one handler and tenant. */
   waitingOf(name: string, tenant: string): number {
-    return this.#all.get(keyOf({ name, tenant, policy: DEFAULT_POLICY }))?.waiting.size ?? 0
+    return this.#sequences.get(keyOf({ name, tenant, policy: DEFAULT_POLICY }))?.waiting.size ?? 0
   }
 
   /**
@@ -122,7 +122,7 @@ export class OrderedTasks {
    */
   timeFor({ id, definition, nextAt }: LiveRecord, now: number): number {
     if (nextAt <= now || nextAt === NEVER) return now
-    return isImmediate(definition) || this.#all.get(keyOf(definition))?.reached.has(id) === true
+    return isImmediate(definition) || this.#sequences.get(keyOf(definition))?.reached.has(id) === true
       ? nextAt
       : now
   }
@@ -131,39 +131,39 @@ export class OrderedTasks {
   admits(record: LiveRecord, now: number): boolean {
     this.#parts.horizon.observe(record)
     if (!isDue(record, this.timeFor(record, now))) {
-      this.left(record)
+      this.remove(record)
       return true
     }
     const sequence = this.#sequenceOf(record)
-    if (sequence.current.includes(record.id)) return true
+    if (sequence.active.includes(record.id)) return true
     const isRunning = record.runs.some(run => run.state === 'running' && record.isOpen(run))
-    if (sequence.current.length < widthOf(record) && isRunning) {
-      this.#take(sequence, record.id)
-      sequence.current.push(record.id)
+    if (sequence.active.length < concurrencyOf(record) && isRunning) {
+      this.#dequeue(sequence, record.id)
+      sequence.active.push(record.id)
       return true
     }
-    this.#wait(sequence, record, now)
+    this.#enqueue(sequence, record, now)
     return false
   }
 
   /** Returns true if the task is waiting for predecessors, in which case its record may be evicted. */
   isWaiting(record: LiveRecord): boolean {
-    return this.#all.get(keyOf(record.definition))?.waiting.has(record.id) === true
+    return this.#sequences.get(keyOf(record.definition))?.waiting.has(record.id) === true
   }
 
-  hasTurn(record: LiveRecord): boolean {
-    return this.#all.get(keyOf(record.definition))?.current.includes(record.id) === true
+  isActive(record: LiveRecord): boolean {
+    return this.#sequences.get(keyOf(record.definition))?.active.includes(record.id) === true
   }
 
   /** Returns the ID of the active task that blocks this task, if any. */
-  before(record: LiveRecord): string | undefined {
-    return this.isWaiting(record) ? this.#all.get(keyOf(record.definition))?.current[0] : undefined
+  blockedBy(record: LiveRecord): string | undefined {
+    return this.isWaiting(record) ? this.#sequences.get(keyOf(record.definition))?.active[0] : undefined
   }
 
   /** Removes a task from its sequence, because it has ended, is no longer due, or is changing its handler or tenant. */
-  left(record: LiveRecord): void {
-    const sequence = this.#all.get(keyOf(record.definition))
-    if (sequence !== undefined) this.#left(sequence, record.id)
+  remove(record: LiveRecord): void {
+    const sequence = this.#sequences.get(keyOf(record.definition))
+    if (sequence !== undefined) this.#remove(sequence, record.id)
   }
 
   /** When the next evicted sleeping task resumes, in epoch ms. */
@@ -176,8 +176,8 @@ export class OrderedTasks {
   }
 
   /** Schedules an evicted active task to be reloaded at time `at`. */
-  sleeps(record: LiveRecord, at: number): void {
-    const sequence = this.#all.get(keyOf(record.definition))
+  scheduleReload(record: LiveRecord, at: number): void {
+    const sequence = this.#sequences.get(keyOf(record.definition))
     if (sequence === undefined) return
     this.#sleepers.push({ id: record.id, sequence, at })
     this.#setWake()
@@ -186,49 +186,49 @@ export class OrderedTasks {
   /** Discards the sequences of a range that this node no longer owns. */
   released(range: number): void {
     for (const sequence of this.#ranges.get(range) ?? []) {
-      for (const id of [...sequence.waiting.keys()]) this.#take(sequence, id)
-      this.#all.delete(sequence.key)
-      this.#free.delete(sequence)
+      for (const id of [...sequence.waiting.keys()]) this.#dequeue(sequence, id)
+      this.#sequences.delete(sequence.key)
+      this.#ready.delete(sequence)
     }
     this.#ranges.delete(range)
   }
 
   /** Activates the next task of each sequence that has capacity. Called at the end of each turn. */
   next(): void {
-    if (this.#free.size === 0) return
+    if (this.#ready.size === 0) return
     const { store, isRead, adopt, horizon } = this.#parts
     const toRead = new Map<string, Sequence>()
     const notRead = new Set<Sequence>()
     // An activated task may end immediately, which adds its sequence back to the set during this loop.
-    for (const sequence of this.#free) {
-      this.#free.delete(sequence)
+    for (const sequence of this.#ready) {
+      this.#ready.delete(sequence)
       const first = firstOf(sequence)
-      if (first === undefined && sequence.current.length === 0) this.#forget(sequence)
-      if (first === undefined || sequence.current.length >= first.width) continue
+      if (first === undefined && sequence.active.length === 0) this.#forget(sequence)
+      if (first === undefined || sequence.active.length >= first.width) continue
       // Cap the time at the loader's reach, because the clock may have been set back since the task became due.
       if (!isRead(sequence.range, Math.min(first.at, horizon.reach)) || !horizon.isScanned(sequence.range)) {
         notRead.add(sequence)
         continue
       }
-      this.#take(sequence, first.id)
-      sequence.current.push(first.id)
-      if (first.width > 1) this.#free.add(sequence)
+      this.#dequeue(sequence, first.id)
+      sequence.active.push(first.id)
+      if (first.width > 1) this.#ready.add(sequence)
       const record = store.peek(first.id)
       if (record instanceof TaskRecord) adopt(record)
-      else if (record === 'absent') this.#left(sequence, first.id)
+      else if (record === 'absent') this.#remove(sequence, first.id)
       else toRead.set(first.id, sequence)
     }
-    this.#free = notRead
-    if (toRead.size > 0) this.#read(toRead).catch(this.#parts.failed)
+    this.#ready = notRead
+    if (toRead.size > 0) this.#loadAndAdopt(toRead).catch(this.#parts.failed)
   }
 
-  async #read(wanted: ReadonlyMap<string, Sequence>): Promise<void> {
+  async #loadAndAdopt(wanted: ReadonlyMap<string, Sequence>): Promise<void> {
     const { store, adopt, requestTurnEnd } = this.#parts
     const ids = [...wanted.keys()]
     const records = await store.loadForEngine(ids)
     for (const [i, id] of ids.entries()) {
       const record = records[i]
-      if (record === undefined || record.gone) this.#left(wanted.get(id) as Sequence, id)
+      if (record === undefined || record.gone) this.#remove(wanted.get(id) as Sequence, id)
       else {
         adopt(record)
         store.release(record)
@@ -240,7 +240,8 @@ export class OrderedTasks {
   #setWake(): void {
     const { clock, now } = this.#parts
     const next = this.#sleepers.peek()
-    if (next !== undefined) this.#earliestTimer.by(clock.monotonic() + Math.min(WAKE_MS_MAX, next.at - now()))
+    if (next !== undefined)
+      this.#earliestTimer.fireBy(clock.monotonic() + Math.min(WAKE_MS_MAX, next.at - now()))
   }
 
   #wakeSleepers(): void {
@@ -253,20 +254,20 @@ export class OrderedTasks {
     ) {
       this.#sleepers.pop()
       const { id, sequence } = next
-      const isKnown = this.#all.get(sequence.key) === sequence && sequence.current.includes(id)
+      const isKnown = this.#sequences.get(sequence.key) === sequence && sequence.active.includes(id)
       if (isKnown && this.#parts.store.peek(id) === undefined) awake.set(id, sequence)
     }
     this.#setWake()
-    if (awake.size > 0) this.#read(awake).catch(this.#parts.failed)
+    if (awake.size > 0) this.#loadAndAdopt(awake).catch(this.#parts.failed)
   }
 
   #sequenceOf({ range, definition }: LiveRecord): Sequence {
     const key = keyOf(definition)
-    const known = this.#all.get(key)
+    const known = this.#sequences.get(key)
     if (known !== undefined) return known
-    const order = new Heap<Place>([], compare)
-    const sequence: Sequence = { key, range, current: [], waiting: new Map(), order, reached: new Set() }
-    this.#all.set(key, sequence)
+    const order = new Heap<SequenceEntry>([], compare)
+    const sequence: Sequence = { key, range, active: [], waiting: new Map(), order, reached: new Set() }
+    this.#sequences.set(key, sequence)
     const ofRange = this.#ranges.get(range)
     if (ofRange === undefined) this.#ranges.set(range, new Set([sequence]))
     else ofRange.add(sequence)
@@ -274,50 +275,50 @@ export class OrderedTasks {
   }
 
   #forget(sequence: Sequence): void {
-    if (this.#all.get(sequence.key) === sequence) this.#all.delete(sequence.key)
+    if (this.#sequences.get(sequence.key) === sequence) this.#sequences.delete(sequence.key)
     const ofRange = this.#ranges.get(sequence.range)
     if (ofRange?.delete(sequence) === true && ofRange.size === 0) this.#ranges.delete(sequence.range)
   }
 
-  #wait(sequence: Sequence, record: LiveRecord, now: number): void {
+  #enqueue(sequence: Sequence, record: LiveRecord, now: number): void {
     const { horizon } = this.#parts
     const { id, hlc, definition, range, nextAt } = record
-    const width = widthOf(record)
-    if (sequence.current.length < width) this.#free.add(sequence)
+    const width = concurrencyOf(record)
+    if (sequence.active.length < width) this.#ready.add(sequence)
     if (sequence.waiting.has(id)) return
-    const place = { id, at: placeAt(record), stamp: hlc, queue: definition.queue, width }
+    const entry = { id, at: sortTimeOf(record), stamp: hlc, queue: definition.queue, width }
     if (nextAt <= now && !isImmediate(definition)) {
       sequence.reached.add(id)
       // After the clock is set back, timestamps lie in the future. A delayed task with such a timestamp goes to the end
       // of the sequence.
-      if (place.at > now + CLOCKS_APART_MS) {
-        place.stamp = horizon.stampOf(range) + 1
-        place.at = place.stamp / 1000
+      if (entry.at > now + CLOCK_SKEW_TOLERANCE_MS) {
+        entry.stamp = horizon.stampOf(range) + 1
+        entry.at = entry.stamp / 1000
       }
-      horizon.raise(range, Math.round(place.at * 1000))
+      horizon.raise(range, Math.round(entry.at * 1000))
     }
-    sequence.waiting.set(id, place)
-    sequence.order.push(place)
+    sequence.waiting.set(id, entry)
+    sequence.order.push(entry)
     this.#waiting++
-    this.#parts.dispatcher().hold(place.queue)
+    this.#parts.dispatcher().hold(entry.queue)
   }
 
-  #left(sequence: Sequence, id: string): void {
-    this.#take(sequence, id)
+  #remove(sequence: Sequence, id: string): void {
+    this.#dequeue(sequence, id)
     sequence.reached.delete(id)
-    const turn = sequence.current.indexOf(id)
-    if (turn >= 0) sequence.current.splice(turn, 1)
-    if ((turn >= 0 || sequence.current.length === 0) && this.#all.get(sequence.key) === sequence)
-      this.#free.add(sequence)
+    const activeIndex = sequence.active.indexOf(id)
+    if (activeIndex >= 0) sequence.active.splice(activeIndex, 1)
+    if ((activeIndex >= 0 || sequence.active.length === 0) && this.#sequences.get(sequence.key) === sequence)
+      this.#ready.add(sequence)
   }
 
   /** Removes the task from the sequence's waiting list. */
-  #take(sequence: Sequence, id: string): void {
-    const place = sequence.waiting.get(id)
-    if (place === undefined) return
+  #dequeue(sequence: Sequence, id: string): void {
+    const entry = sequence.waiting.get(id)
+    if (entry === undefined) return
     sequence.waiting.delete(id)
     this.#waiting--
-    this.#parts.dispatcher().release(place.queue)
+    this.#parts.dispatcher().release(entry.queue)
   }
 }
 
@@ -333,16 +334,16 @@ function openRunOf(record: LiveRecord): LiveRun | undefined {
   return record.runs.find(run => record.isOpen(run) && !isEarly(run))
 }
 
-function placeAt(record: LiveRecord): number {
+function sortTimeOf(record: LiveRecord): number {
   const run = openRunOf(record)
   // A task that has already started stays first, even if an older task was resumed or retried manually since.
-  if (run !== undefined && (run.roundAttempts > 0 || (run.steps?.enteredAt ?? 0) > 0)) return 0
+  if (run !== undefined && (run.roundAttempts > 0 || (run.steps?.attemptStartedAt ?? 0) > 0)) return 0
   if (record.definition.policy.backfill !== undefined) return record.definition.at
   // A manually triggered run has its own scheduled time.
   return Math.max(run?.instant ?? record.nextAt, record.hlc / 1000)
 }
 
-function widthOf({ definition }: LiveRecord): number {
+function concurrencyOf({ definition }: LiveRecord): number {
   return definition.policy.backfill?.concurrency ?? 1
 }
 
@@ -350,7 +351,7 @@ function keyOf({ name, tenant = '', policy }: Pick<Definition, 'name' | 'tenant'
   return policy.backfill === undefined ? `${name}\0${tenant}` : policy.backfill.of
 }
 
-function firstOf({ waiting, order }: Sequence): Place | undefined {
+function firstOf({ waiting, order }: Sequence): SequenceEntry | undefined {
   for (let first = order.peek(); first !== undefined; first = order.peek()) {
     if (waiting.get(first.id) === first) return first
     order.pop()
@@ -358,6 +359,6 @@ function firstOf({ waiting, order }: Sequence): Place | undefined {
   return undefined
 }
 
-function compare(a: Place, b: Place): number {
+function compare(a: SequenceEntry, b: SequenceEntry): number {
   return a.at - b.at || a.stamp - b.stamp || (a.id < b.id ? -1 : 1)
 }

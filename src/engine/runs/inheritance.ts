@@ -1,17 +1,17 @@
 /** Applies a user's change that a task inherits from a superseded generation (model/task/inheritance.ts). Applying a change twice has no further effect. */
 
 import { isCarillonError } from '../../errors.ts'
-import { carriedDefinition, shareRequest } from '../../model/task/inheritance.ts'
+import { embeddedDefinition, shareRequest } from '../../model/task/inheritance.ts'
 import type { InheritanceNotice } from '../../model/task/notices.ts'
 import { wasScheduledBefore } from '../../model/task/overridden.ts'
 import { NEVER, TaskRecord } from '../../model/task/record.ts'
 import type { Skip } from '../../model/task/schedule/schedule.ts'
 import { nameOfKey } from '../../model/task/steps/keys.ts'
 import { distinctGeneration } from '../../model/task/strict-precedence.ts'
-import { addManualRun, isOver, setPaused } from '../../model/task/transitions.ts'
-import { awaitedOf } from '../../model/task/when.ts'
+import { addManualRun, isTaskFinished, setPaused } from '../../model/task/transitions.ts'
+import { dependencyIdsOf } from '../../model/task/when.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
-import { doneUpTo } from './exceptions.ts'
+import { lastProcessedAt } from './exceptions.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import { type LiveRecord, LiveRun } from './live-run.ts'
@@ -29,7 +29,7 @@ export function inherit(
   { inheritance }: InheritanceNotice,
 ): void {
   const { lifecycle, store } = parts
-  if (isOver(record) && inheritance.kind !== 'trigger') return
+  if (isTaskFinished(record) && inheritance.kind !== 'trigger') return
   switch (inheritance.kind) {
     case 'cancel':
       if (inheritance.hlc !== undefined && !wasScheduledBefore(record, inheritance.hlc)) return
@@ -64,10 +64,14 @@ export function reopen(
   ended: readonly EndedRun[],
 ): LiveRecord | undefined {
   const { parent, inheritance } = notice
-  const definition = carriedDefinition(notice)
+  const definition = embeddedDefinition(notice)
   if (definition === undefined || inheritance.kind !== 'trigger') return undefined
   const [last] = ended
-  if (last === undefined || last.run.state === 'cancelled' || store.lastLifeOf(parent.task) !== last.life)
+  if (
+    last === undefined ||
+    last.run.state === 'cancelled' ||
+    store.lastGenerationOf(parent.task) !== last.life
+  )
     return undefined
   if (
     last.life < parent.life ||
@@ -84,15 +88,15 @@ export function reopen(
   record.hlc = hlc()
   record.actor = store.actorOf(record)
   store.created(record)
-  store.forgetEnd(record)
+  store.removeResult(record)
   return record
 }
 
 function addSkips(parts: InheritanceParts, record: LiveRecord, added: readonly Skip[]): void {
   const { schedule } = record.definition
-  if (schedule.kind === 'at' || awaitedOf(schedule) !== undefined) return
+  if (schedule.kind === 'at' || dependencyIdsOf(schedule) !== undefined) return
   const before = schedule.skips ?? []
-  const done = Math.min(doneUpTo(record), Math.max(record.lastAt, Math.floor(parts.now())))
+  const done = Math.min(lastProcessedAt(record), Math.max(record.lastAt, Math.floor(parts.now())))
   const skips = added
     .filter(({ to }) => to > done)
     .reduce(withSpan, before)
@@ -109,7 +113,7 @@ function addMessage(
   if (record.runs.some(({ steps }) => steps?.get('message', key) !== undefined)) return
   const name = nameOfKey(key)
   try {
-    lifecycle.writer.writeNews(send(record, name, json, key.slice(name.length + 1)))
+    lifecycle.writer.writeIncoming(send(record, name, json, key.slice(name.length + 1)))
   } catch (error) {
     // No run can receive the message, and no caller is left to notify.
     if (!isCarillonError(error, 'NOT_FOUND') && !isCarillonError(error, 'TOO_MANY')) throw error

@@ -21,9 +21,9 @@ export interface LazyStartsOptions {
 type StartsClock = Pick<Clock, 'monotonic' | 'setTimer'>
 
 /** An attempt is journaled once it has run this many times longer than average. */
-const TIMES = 4
+const LONG_ATTEMPT_FACTOR = 4
 /** The weight of one attempt in the moving average of durations. */
-const SHARE = 1 / 16
+const SMOOTHING_FACTOR = 1 / 16
 
 export class LazyStarts {
   readonly #options: LazyStartsOptions
@@ -38,7 +38,7 @@ export class LazyStarts {
   readonly #times = new Deque<number>()
   #timer: Timer | undefined
   /** The moving average of attempt durations, excluding long attempts. */
-  #tookMs = 0
+  #averageMs = 0
 
   constructor(options: LazyStartsOptions, clock: StartsClock, write: (runs: readonly LiveRun[]) => void) {
     this.#options = options
@@ -48,20 +48,21 @@ export class LazyStarts {
 
   get #waitMs(): number {
     const { lazyStartMs, lazyStartMsMax } = this.#options
-    return Math.min(lazyStartMsMax, Math.max(lazyStartMs, this.#tookMs * TIMES))
+    return Math.min(lazyStartMsMax, Math.max(lazyStartMs, this.#averageMs * LONG_ATTEMPT_FACTOR))
   }
 
   add(run: LiveRun): void {
-    run.handedAt = this.#clock.monotonic()
+    run.dispatchedAt = this.#clock.monotonic()
     this.#runs.push(run)
-    this.#times.push(run.handedAt)
+    this.#times.push(run.dispatchedAt)
     this.#arm()
   }
 
   /** Updates the average duration when an attempt ends. */
   ended(run: LiveRun): void {
-    const tookMs = this.#clock.monotonic() - run.handedAt
-    if (tookMs <= this.#options.lazyStartMsMax) this.#tookMs += (tookMs - this.#tookMs) * SHARE
+    const tookMs = this.#clock.monotonic() - run.dispatchedAt
+    if (tookMs <= this.#options.lazyStartMsMax)
+      this.#averageMs += (tookMs - this.#averageMs) * SMOOTHING_FACTOR
     // Most attempts end in start order. Releasing the run now lets V8 collect it in the young generation.
     if (this.#runs.peek() !== run) return
     this.#runs.shift()
@@ -76,10 +77,10 @@ export class LazyStarts {
     const oldest = this.#times.peek()
     if (this.#timer !== undefined || oldest === undefined) return
     const inMs = oldest + this.#waitMs - this.#clock.monotonic()
-    this.#timer = this.#clock.setTimer(Math.max(1, inMs), () => this.#due())
+    this.#timer = this.#clock.setTimer(Math.max(1, inMs), () => this.#onTimer())
   }
 
-  #due(): void {
+  #onTimer(): void {
     this.#timer = undefined
     const runs = this.#takeUntil(this.#clock.monotonic() - this.#waitMs)
     if (runs.length > 0) this.#write(runs)
@@ -91,7 +92,7 @@ export class LazyStarts {
     const runs: LiveRun[] = []
     for (let run = this.#runs.peek(); run !== undefined; run = this.#runs.peek()) {
       const at = this.#times.peek() as number
-      if (isOpen(run, at)) {
+      if (isStillRunning(run, at)) {
         if (at > monotonic) break
         runs.push(run)
       }
@@ -102,6 +103,6 @@ export class LazyStarts {
   }
 }
 
-function isOpen(run: LiveRun, at: number): boolean {
-  return run.state === 'running' && run.handedAt === at && !run.record.gone
+function isStillRunning(run: LiveRun, at: number): boolean {
+  return run.state === 'running' && run.dispatchedAt === at && !run.record.gone
 }

@@ -22,7 +22,13 @@ import type { RequestMark } from '../../model/task/change.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import { NEVER, NO_BYTES } from '../../model/task/record.ts'
 import type { RunEnd } from '../../model/task/states.ts'
-import { afterEnd, endRun, isOver, requeue, startAttempt } from '../../model/task/transitions.ts'
+import {
+  advanceAfterRun,
+  endRun,
+  isTaskFinished,
+  requeue,
+  startAttempt,
+} from '../../model/task/transitions.ts'
 import { wireError } from '../../model/wire/frame.ts'
 import { type AbortReason, errorText, type OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
@@ -106,11 +112,11 @@ export class Lifecycle implements FeatureLifecycle {
   adopt(given: LiveRecord): void {
     if (given.outbox) return
     const { store, ownership, host } = this.context
-    const record = store.working(given)
-    if (record !== given && isOver(given)) this.expiry.update(given)
+    const record = store.workingCopyOf(given)
+    if (record !== given && isTaskFinished(given)) this.expiry.update(given)
     if (!ownership().ownsTask(record)) {
       // This node may own the task by the time it expires.
-      if (isOver(record) && record.expiresAt === NEVER) this.expiry.update(record)
+      if (isTaskFinished(record) && record.expiresAt === NEVER) this.expiry.update(record)
       this.hooks.standby(record)
       return host.recordCache.rearm(record)
     }
@@ -126,14 +132,14 @@ export class Lifecycle implements FeatureLifecycle {
   /** Opens the task's due occurrences, queues its due runs, and sets its timer for the next due time. */
   settle(given: LiveRecord): void {
     const { store, ownership, host } = this.context
-    const record = store.working(given)
+    const record = store.workingCopyOf(given)
     const now = this.context.now()
     // A follow-up in the outbox starts only after delivery to its own range.
     if (record.gone || record.outbox) return
     if (isBookkeeping(record)) return host.recordCache.rearm(record)
     if (!ownership().ownsTask(record)) return host.takeover.notOwned(record)
     if (this.hooks.intercepts(record, now)) return
-    if (isOver(record)) return this.expiry.dropWhenExpired(record, now)
+    if (isTaskFinished(record)) return this.expiry.dropWhenExpired(record, now)
 
     const { startWithinMs } = record.definition.policy
     // An occurrence past its deadline opens even if it could not run, so that it ends as missed.
@@ -147,10 +153,10 @@ export class Lifecycle implements FeatureLifecycle {
       return host.recordCache.defer(record)
 
     if (!record.paused && record.nextAt <= dueBy) {
-      this.occurrences.reached(record, dueBy)
+      this.occurrences.openDueRuns(record, dueBy)
       if (isPastDeadline) this.missedRuns.endPastDeadline(record, now)
       if (record.gone) return
-      if (isOver(record)) return this.expiry.dropWhenExpired(record, now)
+      if (isTaskFinished(record)) return this.expiry.dropWhenExpired(record, now)
     }
     this.#queueDueRuns(record, now)
   }
@@ -173,7 +179,9 @@ export class Lifecycle implements FeatureLifecycle {
       if (run.place !== 'idle' || !record.isOpen(run)) continue
       if (run.state === 'retrying' && run.retryAt <= now) requeue(run)
       const isWaitOver =
-        run.state === 'waiting' && record.goesOnAt(run) <= now && !this.steps.cleanUps.putsOff(run)
+        run.state === 'waiting' &&
+        record.resumeTimeOf(run) <= now &&
+        !this.steps.cleanUps.postponeIfBlocked(run)
       if (isWaitOver && !this.steps.wake(run, now)) {
         retryAfterTimeout(this, run)
         if (record.gone) return
@@ -208,19 +216,19 @@ export class Lifecycle implements FeatureLifecycle {
   /** Suspends, retries or ends the run, depending on the outcome that its worker reported. */
   applyOutcome(run: LiveRun, outcome: OutcomeMessage): void {
     const { followUps, kind, endedAt } = outcome
-    const wasResumed = (run.steps?.enteredAt ?? 0) > 0
+    const wasResumed = (run.steps?.attemptStartedAt ?? 0) > 0
     if (!wasResumed) run.startedAt = outcome.startedAt
     if (!run.strict) this.#lazyStarts.ended(run)
-    this.events.handled(run, outcome, wasResumed)
+    this.events.recordTiming(run, outcome, wasResumed)
     if (kind === 'waiting') {
       this.hooks.attemptSuspended(run)
       return this.settle(run.record)
     }
     const body = outcome.body.length === 0 ? NO_BYTES : outcome.body.slice()
-    const refusal =
+    const rejection =
       followUps.length === 0 ? undefined : this.context.host.followUps.followUpRefusal(followUps)
-    if (refusal !== undefined)
-      retryOrFail(this, run, endedAt, Buffer.from(errorText(wireError(refusal))), true)
+    if (rejection !== undefined)
+      retryOrFail(this, run, endedAt, Buffer.from(errorText(wireError(rejection))), true)
     else if (kind === 'fatal' && isCleanedUp(run)) this.end(run, 'cancelled', endedAt, NO_BYTES)
     else if (kind !== 'completed') retryOrFail(this, run, endedAt, body, kind === 'fatal')
     else if (followUps.length > 0) this.#completeWith(followUps, run, endedAt, body)
@@ -241,7 +249,7 @@ export class Lifecycle implements FeatureLifecycle {
 
   /** This method and `#endWith` keep their closures out of the hot path, where V8 would allocate a context for each run. */
   #completeWith(followUps: readonly Uint8Array[], run: LiveRun, at: number, body: Uint8Array): void {
-    this.writer.writeWith(run, followUps, () => this.end(run, 'completed', at, body))
+    this.writer.writeWithFollowUps(run, followUps, () => this.end(run, 'completed', at, body))
   }
 
   /** Gives the run its final state. `body` is the result or the error. */
@@ -253,7 +261,7 @@ export class Lifecycle implements FeatureLifecycle {
 
   #endWith(followUps: readonly Uint8Array[], ...end: Parameters<Lifecycle['end']>): void {
     const [run] = end
-    this.writer.writeWith(run, followUps, () => this.#applyEnd(...end))
+    this.writer.writeWithFollowUps(run, followUps, () => this.#applyEnd(...end))
   }
 
   #applyEnd(run: LiveRun, state: RunEnd, at: number, body: Uint8Array, request?: RequestMark): void {
@@ -269,8 +277,8 @@ export class Lifecycle implements FeatureLifecycle {
   advanceTask(run: LiveRun, next: number, request?: RequestMark): void {
     const { record } = run
     const { store, host } = this.context
-    const update = afterEnd(record, run, next, this.options.deadMs)
-    const isLast = isOver(record)
+    const update = advanceAfterRun(record, run, next, this.options.deadMs)
+    const isLast = isTaskFinished(record)
     this.writer.journal(record, update, request)
     this.hooks.runEnded(run, isLast)
     if (!record.gone) store.closed(record)

@@ -11,17 +11,17 @@ export class LiveRun extends Run implements DueRun {
   place: DueRun['place'] = 'idle'
   handle = 0
   queue: DueRun['queue'] = undefined
-  queuedFor: string | undefined = undefined
+  queuedTenant: string | undefined = undefined
   /** The number of attempts in the journal. It lags behind `attempt` until the delayed start is written. */
   journaledAttempts = 0
   /** The fencing token of the most recently dispatched attempt. */
-  handedFence: number
+  dispatchedFence: number
   /** The value of `startCount` when the latest attempt was dispatched. */
-  handedBegun = 0
+  dispatchedStartCount = 0
   /** The change number `n` at dispatch. A different `n` means that the state has been written or merged since. */
-  handedN = 0
+  dispatchedN = 0
   /** When the latest attempt was dispatched, in monotonic ms. */
-  handedAt = 0
+  dispatchedAt = 0
   /**
    * How to start a run that may have crashed a process. With `written`, the start is committed before the handler runs.
    * With `alone`, the run is also quarantined, so that no other suspect runs concurrently (quarantine.ts).
@@ -36,7 +36,7 @@ export class LiveRun extends Run implements DueRun {
   constructor(record: LiveRecord, instant: number, manual: boolean) {
     super(instant, manual)
     this.record = record
-    this.handedFence = 0
+    this.dispatchedFence = 0
   }
 
   /** The queue name under which workers receive the run. */
@@ -45,7 +45,7 @@ export class LiveRun extends Run implements DueRun {
   }
 
   /** The number of attempts started, including those that were requeued without counting. */
-  get begun(): number {
+  get startCount(): number {
     return this.attempt + this.returned
   }
 
@@ -70,7 +70,7 @@ export class LiveRun extends Run implements DueRun {
     return this.steps?.version ?? 0
   }
 
-  get isFor(): string | undefined {
+  get reportedTenant(): string | undefined {
     return this.record.definition.tenant
   }
 
@@ -96,13 +96,13 @@ export class LiveRun extends Run implements DueRun {
  * Restores the `running` state after another attempt of the run ended or was lost. The local attempt continues without
  * using up a retry.
  */
-export function goOnRunning(run: LiveRun): void {
+export function continueRunning(run: LiveRun): void {
   run.state = 'running'
   // The other node may have returned its attempt. A running run needs an attempt that this node can return too.
   if (run.roundAttempts === 0) run.attempt++
   else run.returned++
-  run.handedBegun = run.begun
-  run.handedN = run.n
+  run.dispatchedStartCount = run.startCount
+  run.dispatchedN = run.n
 }
 
 /** Returns true if the run was created before its scheduled time to hold a message, and has not started. */
@@ -111,7 +111,7 @@ export function isEarly({ state, startedAt, manual }: LiveRun): boolean {
 }
 
 /** Returns the `startWithin` deadline of a run that awaits its first attempt, or NEVER if no deadline applies. */
-export function startsBy(run: LiveRun): number {
+export function startDeadlineOf(run: LiveRun): number {
   const { startWithinMs } = run.record.definition.policy
   const isFresh = run.attempt === 0 && run.startedAt === 0 && run.steps === undefined
   const waits = isFresh && run.state === 'queued' && run.place !== 'sent'

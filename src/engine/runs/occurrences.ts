@@ -3,16 +3,16 @@
  * occurrences still run after a period without a node or worker. Both decisions depend only on the task's record.
  */
 
-import { type FreezeView, wasFrozenText, wasHeldBy } from '../../model/task/freeze.ts'
-import { catchUp, isMissed, latestUpTo, type Missed } from '../../model/task/misfire.ts'
+import { type FreezeView, wasDelayedByFreeze, wasFrozenText } from '../../model/task/freeze.ts'
+import { catchUp, isMissed, latestOccurrences, type MissedOccurrences } from '../../model/task/misfire.ts'
 import type { Policy } from '../../model/task/policy.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { type Recurrence, recurrenceOf } from '../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
-import type { Zones } from '../../model/task/schedule/zone.ts'
+import type { ZoneLookup } from '../../model/task/schedule/zone.ts'
 import { isRunEnd, type RunEnd } from '../../model/task/states.ts'
-import { maxOf, openEarly, openRun, passOver } from '../../model/task/transitions.ts'
-import { CLOCKS_APART_MS } from '../../ports/clock.ts'
+import { advanceSchedule, maxOccurrencesOf, openEarly, openRun } from '../../model/task/transitions.ts'
+import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import type { TaskExceptions } from './exceptions.ts'
 import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
 
@@ -20,14 +20,14 @@ interface OccurrenceParts {
   /** Returns the current time in fractional epoch ms. */
   readonly now: () => number
   /** The time zone rules. Defaults to the rules built into Node.js. */
-  readonly zones: Zones | undefined
+  readonly zones: ZoneLookup | undefined
   /** Returns the most recent freeze, even if it has ended. */
   readonly freeze: () => FreezeView | undefined
   readonly exceptions: TaskExceptions
   /** Returns true if any worker has this handler. */
-  readonly isServed: (name: string) => boolean
+  readonly hasWorker: (name: string) => boolean
   /** Reports occurrences that were missed because no node or worker was available. */
-  readonly missed: (record: LiveRecord, missed: Missed) => void
+  readonly missed: (record: LiveRecord, missed: MissedOccurrences) => void
   /** Called when an occurrence becomes due but its run already exists. */
   readonly passed: (record: LiveRecord) => void
   /** Ends a run that never started. `why` is shown to users. */
@@ -35,7 +35,7 @@ interface OccurrenceParts {
   readonly cancelRun: (run: LiveRun, reason: 'overlap') => void
 }
 
-export type { Missed }
+export type { MissedOccurrences }
 
 /** Clock corrections smaller than this do not rewind a schedule. They only delay its next run. */
 export const REWIND_MS_MIN = 10_000
@@ -45,9 +45,9 @@ export class Occurrences {
   readonly #parts: OccurrenceParts
   readonly #recurrences = new WeakMap<object, Recurrence>()
   /** For each due record whose handler has no worker, the time when this node started waiting for one. */
-  readonly #held = new WeakMap<LiveRecord, number>()
+  readonly #waitingSince = new WeakMap<LiveRecord, number>()
   /** Runs of recurring tasks that opened while no worker had the handler. */
-  readonly #unserved = new WeakSet<LiveRun>()
+  readonly #openedWithoutWorker = new WeakSet<LiveRun>()
 
   /** `openRunsMax` is the maximum number of open runs per task. Further runs are skipped. */
   constructor(openRunsMax: number, parts: OccurrenceParts) {
@@ -74,35 +74,36 @@ export class Occurrences {
     const { queue, recurring, policy } = record.definition
     const isSkipped = policy.misfire.kind === 'skip'
     if (!recurring && !isSkipped) return true
-    if (record.paused || record.nextAt > now || this.#parts.isServed(queue)) return true
-    if (!isSkipped && this.#unseenOf(record).length === 0) return true
+    if (record.paused || record.nextAt > now || this.#parts.hasWorker(queue)) return true
+    if (!isSkipped && this.#runsAwaitingWorker(record).length === 0) return true
     // Replace a wait that began for an earlier occurrence, which another node has handled since.
-    if ((this.#held.get(record) ?? 0) < record.next) this.#held.set(record, now)
+    if ((this.#waitingSince.get(record) ?? 0) < record.next) this.#waitingSince.set(record, now)
     return false
   }
 
   /** Opens or skips the task's occurrences that are due by `now`. */
-  reached(record: LiveRecord, now: number): void {
+  openDueRuns(record: LiveRecord, now: number): void {
     const { policy, hasExtendedSchedule } = record.definition
     const { exceptions } = this.#parts
     if (hasExtendedSchedule && !exceptions.isDue(record, now)) return
     const recurrence = hasExtendedSchedule ? exceptions.recurrence(record) : this.recurrence(record)
     // A run that was waiting for a worker counts among the missed occurrences.
-    const heldAt = this.#held.get(record)
-    if (heldAt !== undefined) this.#held.delete(record)
-    if (recurrence !== undefined && heldAt !== undefined && this.#unseenOf(record).length > 0)
-      return this.#catchUp(record, recurrence, now, heldAt)
+    const waitingSince = this.#waitingSince.get(record)
+    if (waitingSince !== undefined) this.#waitingSince.delete(record)
+    if (recurrence !== undefined && waitingSince !== undefined && this.#runsAwaitingWorker(record).length > 0)
+      return this.#catchUp(record, recurrence, now, waitingSince)
     if (recurrence === undefined) {
       const late = now - record.next
       if (late > policy.misfire.afterMs && policy.misfire.kind === 'skip')
-        return this.#missOneShot(record, now, heldAt)
+        return this.#missOneShot(record, now, waitingSince)
       this.#open(record, record.next, NEVER)
       return
     }
     while (record.nextAt <= now && !record.gone) {
       const instant = record.next
       const following = this.#nextAfter(record, recurrence, instant)
-      if (isMissed(instant, following, now, policy)) return this.#catchUp(record, recurrence, now, heldAt)
+      if (isMissed(instant, following, now, policy))
+        return this.#catchUp(record, recurrence, now, waitingSince)
       this.#open(record, instant, following)
       if (hasExtendedSchedule && record.nextAt <= now && !record.gone && !exceptions.isDue(record, now))
         return
@@ -118,11 +119,13 @@ export class Occurrences {
    * Returns the value to store as the record's `next`: the following occurrence, or the next check for an extended
    * schedule.
    */
-  #stored(record: LiveRecord, instant: number, following: number, opened = 0): number {
+  #nextToStore(record: LiveRecord, instant: number, following: number, opened = 0): number {
     const { definition, fired } = record
-    const isLook =
-      definition.hasExtendedSchedule && following > instant && fired + opened < maxOf(definition.schedule)
-    return isLook ? this.#parts.exceptions.lookAfter(record, instant) : following
+    const storesCheckTime =
+      definition.hasExtendedSchedule &&
+      following > instant &&
+      fired + opened < maxOccurrencesOf(definition.schedule)
+    return storesCheckTime ? this.#parts.exceptions.nextCheckAt(record, instant) : following
   }
 
   /**
@@ -137,33 +140,33 @@ export class Occurrences {
     return recurrence.next(instant) ?? NEVER
   }
 
-  #catchUp(record: LiveRecord, recurrence: Recurrence, now: number, heldAt: number | undefined): void {
+  #catchUp(record: LiveRecord, recurrence: Recurrence, now: number, waitingSince: number | undefined): void {
     const { policy, schedule } = record.definition
-    const why = this.#whyMissed(record, this.#nextAfter(record, recurrence, record.next), heldAt)
+    const why = this.#whyMissed(record, this.#nextAfter(record, recurrence, record.next), waitingSince)
     if (schedule.kind === 'every' && schedule.from === 'completion') {
       // At most one occurrence can be missed, because the next one depends on its completion.
       if (policy.misfire.kind !== 'skip')
         return this.#open(record, record.next, this.#nextAfter(record, recurrence, record.next))
       const first = record.next
-      passOver(record, record.lastAt, recurrence.next(now) ?? NEVER)
+      advanceSchedule(record, record.lastAt, recurrence.next(now) ?? NEVER)
       return this.#parts.missed(record, { count: 1, from: first, to: first, why })
     }
     const first = record.next
     const plan = catchUp(recurrence, first, now, policy)
     const most = policy.misfire.kind === 'all' ? policy.misfire.max : 1
-    const unseen = this.#unseenOf(record)
-    for (const run of unseen.slice(0, Math.max(0, unseen.length + plan.run.length - most)))
+    const awaitingWorker = this.#runsAwaitingWorker(record)
+    for (const run of awaitingWorker.slice(0, Math.max(0, awaitingWorker.length + plan.run.length - most)))
       this.#parts.end(run, 'missed', now, why)
     for (const instant of plan.run) {
       if (record.gone || record.next === NEVER) return
       this.#open(record, instant, this.#nextAfter(record, recurrence, instant))
     }
     if (record.next === NEVER) return
-    passOver(record, plan.lastAt, this.#stored(record, plan.lastAt, plan.next))
+    advanceSchedule(record, plan.lastAt, this.#nextToStore(record, plan.lastAt, plan.next))
     if (plan.missed <= 0) return
     const [firstRun] = plan.run
     const lastWithoutRun =
-      firstRun === undefined ? undefined : latestUpTo(recurrence, first, firstRun - 1, 1)[0]
+      firstRun === undefined ? undefined : latestOccurrences(recurrence, first, firstRun - 1, 1)[0]
     const until = plan.next - first > REWIND_MS_MIN ? (firstRun ?? plan.lastAt) : undefined
     this.#parts.missed(record, {
       count: plan.missed,
@@ -175,10 +178,10 @@ export class Occurrences {
     })
   }
 
-  #missOneShot(record: LiveRecord, now: number, heldAt: number | undefined): void {
+  #missOneShot(record: LiveRecord, now: number, waitingSince: number | undefined): void {
     const run = new LiveRun(record, record.next, false)
-    const why = this.#whyMissed(record, NEVER, heldAt)
-    passOver(record, run.instant, NEVER)
+    const why = this.#whyMissed(record, NEVER, waitingSince)
+    advanceSchedule(record, run.instant, NEVER)
     record.addRun(run)
     this.#parts.end(run, 'missed', now, why)
   }
@@ -187,34 +190,35 @@ export class Occurrences {
    * Explains a misfire. If this node saw the occurrence on time, the handler was missing. Otherwise, the mesh was
    * frozen or no node was available.
    */
-  #whyMissed({ definition, next }: LiveRecord, following: number, heldAt: number | undefined): string {
+  #whyMissed({ definition, next }: LiveRecord, following: number, waitingSince: number | undefined): string {
     const { queue, policy } = definition
-    const wasInTime = heldAt !== undefined && heldAt >= next && !isMissed(next, following, heldAt, policy)
+    const wasInTime =
+      waitingSince !== undefined && waitingSince >= next && !isMissed(next, following, waitingSince, policy)
     const freeze = this.#parts.freeze()
-    const otherwise = wasHeldBy(freeze, next, this.#parts.now())
+    const otherwise = wasDelayedByFreeze(freeze, next, this.#parts.now())
       ? wasFrozenText(freeze)
       : 'no node could run it in time'
-    const who = wasInTime ? `no process with a handler "${queue}" was up` : otherwise
-    return `${who}, and misfire is "${policy.misfire.kind}"`
+    const cause = wasInTime ? `no process with a handler "${queue}" was up` : otherwise
+    return `${cause}, and misfire is "${policy.misfire.kind}"`
   }
 
   /** Opens a run for the occurrence, or skips it if the overlap policy requires. */
   #open(record: LiveRecord, instant: number, following: number): void {
-    const { isServed, passed } = this.#parts
+    const { hasWorker, passed } = this.#parts
     const next = record.definition.hasExtendedSchedule
-      ? this.#stored(record, instant, following, 1)
+      ? this.#nextToStore(record, instant, following, 1)
       : following
     const early = record.runs.length === 0 ? undefined : earlyRun(record, instant)
     const run = early ?? new LiveRun(record, instant, false)
     if (early !== undefined) openEarly(record, early, next)
     else if (!openRun(record, run, next)) return passed(record)
     const { recurring, queue } = record.definition
-    if (recurring && !isServed(queue)) this.#unserved.add(run)
-    if (record.runs.length > 1) this.#overlap(record, run)
+    if (recurring && !hasWorker(queue)) this.#openedWithoutWorker.add(run)
+    if (record.runs.length > 1) this.#applyOverlapPolicy(record, run)
   }
 
   /** Applies the overlap policy to a run that opened while the task had other runs. */
-  #overlap(record: LiveRecord, run: LiveRun): void {
+  #applyOverlapPolicy(record: LiveRecord, run: LiveRun): void {
     const { now, end, cancelRun } = this.#parts
     const { policy } = record.definition
     const open = record.runs.filter(each => each !== run && !isRunEnd(each.state))
@@ -238,13 +242,15 @@ export class Occurrences {
     if (!definition.recurring || manual || next > lastAt || cancelled) return next
     // `at` comes from the worker, whose clock may be fast.
     const now = this.#parts.now()
-    const endedAt = at > now + CLOCKS_APART_MS ? now : at
+    const endedAt = at > now + CLOCK_SKEW_TOLERANCE_MS ? now : at
     return this.recurrence(record)?.next(Math.max(lastAt, Math.floor(endedAt))) ?? NEVER
   }
 
   /** Runs that opened while no worker had the handler, and that have not been started since. */
-  #unseenOf({ runs }: LiveRecord): LiveRun[] {
-    return runs.filter(run => run.state === 'queued' && run.attempt === 0 && this.#unserved.has(run))
+  #runsAwaitingWorker({ runs }: LiveRecord): LiveRun[] {
+    return runs.filter(
+      run => run.state === 'queued' && run.attempt === 0 && this.#openedWithoutWorker.has(run),
+    )
   }
 }
 
@@ -267,25 +273,25 @@ export function mustWait(run: LiveRun): boolean {
   if (overlap === 'queue-one') return others.length > 0
   // Overlapping runs can remain from a definition with another policy. Manual runs and retries neither wait nor block
   // others.
-  return !isAsked(run) && others.some(other => !isAsked(other))
+  return !isUserRequested(run) && others.some(other => !isUserRequested(other))
 }
 
 /** Explains to users why a run was skipped. `open` lists the task's unfinished runs, oldest first. */
 function whySkipped({ overlap }: Policy, open: readonly LiveRun[]): string {
   const [first] = open as readonly [LiveRun, ...LiveRun[]]
   const due = new Date(first.instant).toISOString()
-  const before = `the run scheduled for ${due} ${WHERE[first.state] ?? 'had not finished'}`
+  const before = `the run scheduled for ${due} ${STATE_TEXT[first.state] ?? 'had not finished'}`
   if (overlap === 'skip' || overlap === 'queue-one') return `${before}, and overlap is "${overlap}"`
   return `${open.length} runs of the task had not finished, the oldest scheduled for ${due}`
 }
 
-const WHERE: Readonly<Partial<Record<LiveRun['state'], string>>> = {
+const STATE_TEXT: Readonly<Partial<Record<LiveRun['state'], string>>> = {
   queued: 'had not started',
   running: 'was still running',
   waiting: 'was waiting in a step',
   retrying: 'was waiting for a retry',
 }
 
-function isAsked({ manual, retryRound }: LiveRun): boolean {
+function isUserRequested({ manual, retryRound }: LiveRun): boolean {
   return manual || retryRound > 0
 }

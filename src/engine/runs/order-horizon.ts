@@ -6,18 +6,21 @@
  * reach, it scans the index up to the stamp before any task of the range gets a turn. An upper bound of the due times is stored for the next start.
  */
 
-import { isCarillonError, isPassing } from '../../errors.ts'
+import { isCarillonError, isTransientStoreError } from '../../errors.ts'
 import { getF64 } from '../../lib/bytes.ts'
-import { openJson, sealJson } from '../../lib/checksum.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { dueFrom, ORDER_HORIZON_KEY } from '../store/keys.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { DUE_AT, type DueLoaderOptions } from '../timers/due-loader.ts'
+import { DUE_TIME_OFFSET, type DueLoaderOptions } from '../timers/due-loader.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 
 interface OrderHorizonParts {
-  readonly store: Pick<TaskStore<LiveRun>, 'shared' | 'spillWritten' | 'dueCursor' | 'loadDue' | 'release'>
+  readonly store: Pick<
+    TaskStore<LiveRun>,
+    'shared' | 'flushBatchWritten' | 'dueCursor' | 'loadDue' | 'release'
+  >
   /** Returns the current time in epoch ms. */
   readonly now: () => number
   readonly adopt: (record: LiveRecord) => void
@@ -54,7 +57,7 @@ export class OrderHorizon {
     if (wasSetBack) for (let range = 0; range < ranges; range++) await this.#scan(range, this.#storedAt)
     this.#hasStarted = true
     // Lowering the stored bound lets later restarts skip the scan.
-    if (wasSetBack || this.#latestAt > this.#storedAt) this.#store()
+    if (wasSetBack || this.#latestAt > this.#storedAt) this.#saveBound()
   }
 
   stop(): Promise<void> {
@@ -68,7 +71,7 @@ export class OrderHorizon {
     this.raise(range, hlc)
     if (!isImmediate(definition) || definition.at <= this.#latestAt) return
     this.#latestAt = definition.at
-    if (this.#hasStarted && definition.at > this.#storedAt) this.#store()
+    if (this.#hasStarted && definition.at > this.#storedAt) this.#saveBound()
   }
 
   raise(range: number, stamp: number): void {
@@ -109,7 +112,9 @@ export class OrderHorizon {
   async #readStored(): Promise<number> {
     const [bytes] = await this.#parts.store.shared.getMany([ORDER_HORIZON_KEY])
     try {
-      return bytes === undefined ? 0 : openJson(bytes, 'the saved timestamp for inOrder tasks', Number)
+      return bytes === undefined
+        ? 0
+        : parseChecksummedJson(bytes, 'the saved timestamp for inOrder tasks', Number)
     } catch (error) {
       // A scan of the whole index replaces a damaged bound.
       if (isCarillonError(error, 'STORE_CORRUPT')) return NEVER
@@ -118,24 +123,26 @@ export class OrderHorizon {
   }
 
   /** Persists the upper bound. The bound has slack, so a busy node writes it only twice a minute. */
-  #store(): void {
+  #saveBound(): void {
     if (this.#isStopped) return
     const { store, failed } = this.#parts
     this.#storedAt = this.#latestAt + this.#reachMs
     store.shared
-      .write([{ type: 'put', key: ORDER_HORIZON_KEY, value: sealJson(this.#storedAt) }], { sync: true })
-      .catch(error => isPassing(error) || failed(error))
+      .write([{ type: 'put', key: ORDER_HORIZON_KEY, value: toChecksummedJson(this.#storedAt) }], {
+        sync: true,
+      })
+      .catch(error => isTransientStoreError(error) || failed(error))
   }
 
   async #scan(range: number, until: number): Promise<void> {
     const { store, now, adopt } = this.#parts
-    await store.spillWritten()
+    await store.flushBatchWritten()
     if (this.#isStopped) return
     const cursor = store.dueCursor(range, dueFrom(range, now()))
     try {
       for (let hasMore = true; hasMore && !this.#isStopped; ) {
         const entries = await cursor.next(this.#pageMax)
-        const keys = entries.map(([key]) => key).filter(key => getF64(key, DUE_AT) <= until)
+        const keys = entries.map(([key]) => key).filter(key => getF64(key, DUE_TIME_OFFSET) <= until)
         for (const { record } of await store.loadDue(keys)) {
           if (record === undefined) continue
           adopt(record)

@@ -16,7 +16,7 @@ export interface Ownership {
    * Checks whether the process was suspended, in which case other nodes may have taken its ranges. Called before each
    * event is handled.
    */
-  noticeSleep(): void
+  detectSuspension(): void
   /**
    * Returns true while this node rechecks ownership of the range after a suspension. Another node may have restarted
    * its runs.
@@ -27,48 +27,48 @@ export interface Ownership {
   /** Like `owns`, but for one task. A strict task also requires this node to hold the range's epoch. */
   ownsTask(task: OwnedTask): boolean
   /** Returns the error that prevents this node from changing the range's tasks, if any. */
-  refusal(range: number): CarillonError | undefined
-  refusalOf(task: OwnedTask): CarillonError | undefined
+  rejection(range: number): CarillonError | undefined
+  rejectionOf(task: OwnedTask): CarillonError | undefined
 
   /** Records that another node has claimed a run in the range with this fencing token. */
   noticeFence(range: number, fence: number): void
   /** Returns true if this node is a replica of the range, and so may add records to it. */
-  keeps(range: number): boolean
+  isReplicaOf(range: number): boolean
   /** Returns true if this node has applied the named actor's changes up to number `n`. */
   hasApplied(range: number, actor: string, n: number): boolean
   /** Returns true if the range's owner runs an older version, which applies strict changes before they commit. */
   hasOlderOwner(range: number): boolean
   /** Asks the other nodes to confirm that this node still owns the task. */
-  confirm(task: OwnedTask, done: (acts: boolean) => void): void
+  confirm(task: OwnedTask, done: (isOwner: boolean) => void): void
   /** Returns the error for a user's change while this node cannot reach a write quorum. */
-  quorumRefusal(): CarillonError | undefined
+  quorumRejection(): CarillonError | undefined
   /**
    * Returns true if other nodes may have acknowledged changes to the range that have not arrived here. For a recent
    * change (small `ageMs`), also allows for an undetected partition.
    */
   mayLackChanges(range: number, ageMs?: number): boolean
   /** Returns the minimum generation for a task that is created in the range now. */
-  lifeMin(range: number): number
+  generationMin(range: number): number
   /** Returns true if an attempt that this actor started may still be running on another node. */
   mayRunElsewhere(range: number, actor: number): boolean
 }
 
-export const ALONE: Ownership = {
+export const STANDALONE_OWNERSHIP: Ownership = {
   isShared: false,
-  noticeSleep: () => undefined,
+  detectSuspension: () => undefined,
   isInDoubt: () => false,
   owns: () => true,
   ownsTask: () => true,
-  refusal: () => undefined,
-  refusalOf: () => undefined,
+  rejection: () => undefined,
+  rejectionOf: () => undefined,
 
   noticeFence: () => undefined,
-  keeps: () => true,
+  isReplicaOf: () => true,
   hasApplied: () => true,
   hasOlderOwner: () => false,
   confirm: (_, done) => done(true),
-  quorumRefusal: () => undefined,
+  quorumRejection: () => undefined,
   mayLackChanges: () => false,
-  lifeMin: () => Number.NEGATIVE_INFINITY,
+  generationMin: () => Number.NEGATIVE_INFINITY,
   mayRunElsewhere: () => false,
 }

@@ -12,13 +12,13 @@
  */
 
 import type { Clock, Timer } from '../../ports/clock.ts'
-import type { ClaimAnswer } from '../dispatch/due-run.ts'
+import type { GateDecision } from '../dispatch/due-run.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 
 interface QuarantineParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer' | 'defer'>
   /** Journals the run's start and calls back once it is committed. Passes false if the run cannot start. */
-  readonly claim: (run: LiveRun, done: (go: boolean) => void) => void
+  readonly claim: (run: LiveRun, done: (mayStart: boolean) => void) => void
   /** Calls back once the latest change of the record is committed. */
   readonly committed: (record: LiveRecord, done: () => void) => void
   /** Journals that the run is no longer a suspect. */
@@ -31,7 +31,7 @@ interface Waiting {
   readonly run: LiveRun
   /** The run's handle when it began to wait. A different handle means that the run has been withdrawn. */
   readonly handle: number
-  readonly done: (go: ClaimAnswer) => void
+  readonly done: (mayStart: GateDecision) => void
 }
 
 interface Quarantined extends Pick<Waiting, 'run' | 'done'> {
@@ -45,19 +45,19 @@ interface Quarantined extends Pick<Waiting, 'run' | 'done'> {
 /**
  * All waiting runs start within about this time. A higher value catches slow crashes even when many runs are suspects.
  */
-const ALL_MS = 60_000
+const TOTAL_QUARANTINE_MS = 60_000
 
 /**
  * How long a worker has to invoke the handler before the isolation period starts anyway. This keeps a hung worker from
  * blocking other runs.
  */
-const ENTRY_MS_MAX = 3000
+const HANDLER_START_TIMEOUT_MS = 3000
 
 export class Quarantine {
   readonly #parts: QuarantineParts
   #waiting: Waiting[] = []
   /** The run that is currently isolated or about to start. */
-  #one: Quarantined | undefined
+  #current: Quarantined | undefined
   #isPaused = false
   #isStopped = false
   #timer: Timer | undefined
@@ -76,10 +76,10 @@ export class Quarantine {
    * Called when a worker is available for the run. `done` receives whether the run starts or waits. `ms` is the
    * isolation period.
    */
-  enter(run: LiveRun, ms: number, done: (go: ClaimAnswer) => void): void {
+  enter(run: LiveRun, ms: number, done: (mayStart: GateDecision) => void): void {
     if (this.#isPaused) return done(false)
-    if (this.#one === undefined) {
-      if (this.#waiting.length === 0) this.#until = this.#parts.clock.monotonic() + ALL_MS
+    if (this.#current === undefined) {
+      if (this.#waiting.length === 0) this.#until = this.#parts.clock.monotonic() + TOTAL_QUARANTINE_MS
       return this.#begin({ run, ms, done, isOver: false, until: this.#until })
     }
     this.#waiting.push({ run, handle: run.handle, done })
@@ -87,18 +87,18 @@ export class Quarantine {
   }
 
   /** Starts the isolation period, because the worker has invoked the handler. */
-  entered(run: LiveRun): void {
-    const one = this.#one
-    if (one?.run === run) this.#clearAfter(one, one.ms)
+  onHandlerStarted(run: LiveRun): void {
+    const current = this.#current
+    if (current?.run === run) this.#clearAfter(current, current.ms)
   }
 
   /** Frees the quarantine for the next run once this run's latest change is committed. */
-  over(run: LiveRun): void {
-    const one = this.#one
+  release(run: LiveRun): void {
+    const current = this.#current
     // The run may have been released from the waiting list without starting.
-    if (one === undefined) return this.#next()
-    if (one.run !== run || one.isOver) return
-    one.isOver = true
+    if (current === undefined) return this.#admitNext()
+    if (current.run !== run || current.isOver) return
+    current.isOver = true
     this.#timer?.cancel()
     this.#parts.clock.defer(() => this.#parts.committed(run.record, () => this.#free()))
   }
@@ -117,48 +117,48 @@ export class Quarantine {
   /**
    * Releases the first waiting run of each handler, because the quarantine cannot know which handler has a free worker.
    */
-  #next(): void {
+  #admitNext(): void {
     if (this.#waiting.length === 0) return
     const first = new Map<string, Waiting>()
-    const gone: Waiting[] = []
+    const withdrawn: Waiting[] = []
     this.#waiting = this.#waiting.filter(each => {
       const { run, handle } = each
       // The run was withdrawn while it waited.
-      if (run.handle !== handle) gone.push(each)
+      if (run.handle !== handle) withdrawn.push(each)
       else if (first.has(run.name)) return true
       else first.set(run.name, each)
       return false
     })
-    for (const { done } of gone) done(false)
+    for (const { done } of withdrawn) done(false)
     for (const { done } of first.values()) done(true)
     this.#parts.requestTurnEnd()
   }
 
-  #begin(one: Quarantined): void {
-    this.#one = one
-    this.#parts.claim(one.run, go => {
-      one.done(go)
-      if (one.isOver || this.#isStopped) return
-      if (!go) return this.#free()
+  #begin(current: Quarantined): void {
+    this.#current = current
+    this.#parts.claim(current.run, mayStart => {
+      current.done(mayStart)
+      if (current.isOver || this.#isStopped) return
+      if (!mayStart) return this.#free()
       const { clock } = this.#parts
       const now = clock.monotonic()
-      one.until = now + Math.max(0, this.#until - now) / (this.#waiting.length + 1)
-      this.#clearAfter(one, ENTRY_MS_MAX + one.ms)
+      current.until = now + Math.max(0, this.#until - now) / (this.#waiting.length + 1)
+      this.#clearAfter(current, HANDLER_START_TIMEOUT_MS + current.ms)
     })
   }
 
-  #clearAfter(one: Quarantined, ms: number): void {
-    if (one.isOver || this.#isStopped) return
+  #clearAfter(current: Quarantined, ms: number): void {
+    if (current.isOver || this.#isStopped) return
     const { clock, cleared } = this.#parts
     this.#timer?.cancel()
-    this.#timer = clock.setTimer(Math.max(0, Math.min(ms, one.until - clock.monotonic())), () => {
-      cleared(one.run)
-      this.over(one.run)
+    this.#timer = clock.setTimer(Math.max(0, Math.min(ms, current.until - clock.monotonic())), () => {
+      cleared(current.run)
+      this.release(current.run)
     })
   }
 
   #free(): void {
-    this.#one = undefined
-    this.#next()
+    this.#current = undefined
+    this.#admitNext()
   }
 }

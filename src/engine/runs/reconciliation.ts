@@ -12,7 +12,7 @@
  * The ids of the follow-ups derive from their content, so each takes effect once. The merge itself stays a join.
  */
 
-import { isPassing } from '../../errors.ts'
+import { isTransientStoreError } from '../../errors.ts'
 import { runIdOf } from '../../model/task/ids.ts'
 import { areConcurrent, inheritanceNotices, revivesCancelled } from '../../model/task/inheritance.ts'
 import { inquiriesFor } from '../../model/task/notices.ts'
@@ -25,7 +25,7 @@ import type { EndedRun } from '../store/history/ended-run.ts'
 import type { EngineContext } from './context.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import { isMark, markIn, nameOfEnd, writeMark } from './when/marks.ts'
+import { decodeMarker, encodeMarker, isMarker, runEndKey } from './when/marks.ts'
 
 interface ReconciliationParts extends EngineContext {
   readonly lifecycle: Lifecycle
@@ -55,12 +55,12 @@ export class Reconciliation {
     if (ignored !== undefined) this.#superseded(ignored.loser, ignored.winner, copy?.receiver)
     if (record === undefined) return
     if (before !== undefined) this.#superseded(before, record, copy?.sender)
-    if (isMark(record.definition)) return this.#markArrived(record, copy)
+    if (isMarker(record.definition)) return this.#markArrived(record, copy)
     if (conflict !== undefined) this.#conflicted(record, conflict)
     const { when } = this.#parts.lifecycle
     if (ended.length === 0 || !when.isAwaited(record)) return
     for (const run of ended) {
-      const marks = when.missingMarksOf(run, copy)
+      const marks = when.missingMarkersOf(run, copy)
       if (marks.length > 0) this.#add(run, { record, followUps: () => marks })
     }
   }
@@ -105,14 +105,14 @@ export class Reconciliation {
     if (record.gone || record.outbox || !ownership().mayLackChanges(record.range)) return
     if (copy !== undefined && (copy.sender.contains(copy.receiver) || copy.receiver.coversAll(record.dots)))
       return
-    const { kind, to, from, stamp } = markIn(record)
+    const { kind, to, from, stamp } = decodeMarker(record)
     if (kind !== 'waits') return
     store.mesh.afterRead(this.#lastCompletionOf(to), last => {
       if (last === undefined || last.run.endedAt <= writtenAt || record.gone) return
       const { life, firstLife, run } = last
       const mark = { kind: 'completed', to: from, from: to, stamp, at: run.endedAt } as const
-      const about = nameOfEnd(runIdOf(to, life, firstLife, run.instant))
-      this.#add(record, { record, followUps: () => [writeMark(mark, about, now())] })
+      const about = runEndKey(runIdOf(to, life, firstLife, run.instant))
+      this.#add(record, { record, followUps: () => [encodeMarker(mark, about, now())] })
     })
   }
 
@@ -124,7 +124,7 @@ export class Reconciliation {
       return runs.find(({ run }) => run.state === 'completed')
     } catch (error) {
       // The other replicas make the same repair.
-      if (isPassing(error)) return undefined
+      if (isTransientStoreError(error)) return undefined
       throw error
     } finally {
       if (record !== undefined) store.release(record)
@@ -141,7 +141,7 @@ export class Reconciliation {
     const repairs = this.#pending
     this.#pending = new Map()
     for (const { record, followUps } of repairs.values())
-      if (ownership().keeps(record.range))
-        lifecycle.writer.writeWith({ record }, followUps(), () => undefined)
+      if (ownership().isReplicaOf(record.range))
+        lifecycle.writer.writeWithFollowUps({ record }, followUps(), () => undefined)
   }
 }

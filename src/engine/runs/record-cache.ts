@@ -13,9 +13,9 @@ import { Backlog } from './backlog.ts'
 import type { EngineContext } from './context.ts'
 import { isDue, OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
-import { type LiveRecord, type LiveRun, startsBy } from './live-run.ts'
+import { type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
 import { OrderHorizon } from './order-horizon.ts'
-import { isMark } from './when/marks.ts'
+import { isMarker } from './when/marks.ts'
 
 interface RecordCacheOptions {
   readonly dueLoader: DueLoaderOptions
@@ -38,11 +38,11 @@ interface RecordCacheParts extends EngineContext {
  * Above this fraction of the record capacity, a node evicts due records that it does not own. Otherwise, another
  * owner's backlog could crowd out its own tasks.
  */
-const CROWDED_SHARE = 1 / 2
+const REPLICA_EVICTION_SHARE = 1 / 2
 /** An active `inOrder` task may be evicted if it will not resume within this time. */
-const ASLEEP_MS = 60_000
+const LONG_SLEEP_MS = 60_000
 /** Evicted due records are reloaded when this fraction of the queue is free. */
-const READ_AGAIN_SHARE = 1 / 8
+const RELOAD_FREE_SHARE = 1 / 8
 
 export class RecordCache {
   readonly #parts: RecordCacheParts
@@ -51,16 +51,16 @@ export class RecordCache {
   readonly orderedTasks: OrderedTasks
   readonly #horizon: OrderHorizon
   /** With more records than this in memory, due records that other nodes own are evicted. */
-  readonly #crowdedAt: number
+  readonly #replicaEvictionSize: number
   /** For each range, the earliest due time of a record that was evicted after the due loader had read past it. */
-  readonly #away = new Map<number, number>()
+  readonly #earliestEvictedDue = new Map<number, number>()
   readonly #overdueMs: number
   /** True once the records that were due at startup are loaded. */
   hasStarted = false
   /** Reports no capacity for a handler without a worker, so that its records stay in the backlog. */
   readonly #roomFor = (name: string, tenant?: string): number => {
     const { dispatcher } = this.#parts.lifecycle
-    return dispatcher.isServed(name) ? dispatcher.roomFor(name, tenant) : 0
+    return dispatcher.hasWorker(name) ? dispatcher.roomFor(name, tenant) : 0
   }
 
   constructor(options: RecordCacheOptions, parts: RecordCacheParts) {
@@ -71,9 +71,9 @@ export class RecordCache {
     this.#overdueMs = options.overdueMs
     this.#dueLoader = new DueLoader<LiveRun>({ store, clock }, options.dueLoader, {
       loaded: record => lifecycle.adopt(record),
-      staying: () => lifecycle.when.marks,
-      wantsBack: () => this.#backlog.wantsBack(this.#roomFor, options.queueMax * READ_AGAIN_SHARE),
-      readAgain: () => this.#backlog.readAgain(),
+      residentCount: () => lifecycle.when.marks,
+      shouldReload: () => this.#backlog.shouldReload(this.#roomFor, options.queueMax * RELOAD_FREE_SHARE),
+      beginReload: () => this.#backlog.beginReload(),
     })
     const adopt = (record: LiveRecord): void => {
       // The predecessor may be a strict task whose end is only proposed. A strict successor's claim is committed behind that end anyway.
@@ -88,7 +88,7 @@ export class RecordCache {
         lifecycle.adopt(record)
       }, true)
     }
-    this.#crowdedAt = options.dueLoader.loadedMax * CROWDED_SHARE
+    this.#replicaEvictionSize = options.dueLoader.loadedMax * REPLICA_EVICTION_SHARE
     const now = (): number => parts.recordTimers.wall.now()
     this.#horizon = new OrderHorizon({ store, now, adopt, requestTurnEnd, failed }, options.dueLoader)
     this.orderedTasks = new OrderedTasks({
@@ -117,7 +117,7 @@ export class RecordCache {
     await this.#dueLoader.advance(this.#parts.clock.now())
     await this.#horizon.start(this.#parts.store.identity.meta.ranges)
     this.hasStarted = true
-    this.#parts.lifecycle.attempts.heldOutcomes.settle()
+    this.#parts.lifecycle.attempts.heldOutcomes.releaseResolved()
   }
 
   async stop(): Promise<void> {
@@ -132,24 +132,25 @@ export class RecordCache {
   rearm(given: LiveRecord): void {
     const { recordTimers, ownership, store } = this.#parts
     if (given.tenure?.isOpen === false) return
-    const record = store.working(given)
+    const record = store.workingCopyOf(given)
     if (record !== given) this.disarm(given)
     if (isStaged(record.definition) || isReceipt(record.definition)) return this.#parts.staged(record)
-    if (this.#parts.lifecycle.when.sees(record)) return
+    if (this.#parts.lifecycle.when.observe(record)) return
     // A run that waits for queue capacity must stay in the backlog, because no timer would wake it.
     if (this.#backlog.size > 0 && !(hasUnofferedRun(record) && ownership().ownsTask(record)))
       this.#backlog.remove(record)
     if (record.definition.policy.inOrder === true) {
       this.#horizon.observe(record)
       if (!isDue(record, this.orderedTasks.timeFor(record, recordTimers.wall.now())))
-        this.orderedTasks.left(record)
+        this.orderedTasks.remove(record)
     }
     if (record.gone || record.outbox) return recordTimers.disarm(record)
-    let due = startOf(record)
+    let due = nextAttemptAt(record)
     if (!ownership().ownsTask(record)) due += this.#overdueMs
     else {
       if (record.expiresAt < due) due = record.expiresAt
-      if (record.definition.policy.startWithinMs !== undefined) due = Math.min(due, lateFrom(record))
+      if (record.definition.policy.startWithinMs !== undefined)
+        due = Math.min(due, earliestStartDeadline(record))
     }
     if (due === NEVER) recordTimers.disarm(record)
     else recordTimers.arm(record, due)
@@ -168,24 +169,24 @@ export class RecordCache {
   }
 
   /** Schedules another check of an overdue record while its owner is being queried. */
-  lookAgain(record: LiveRecord): void {
+  scheduleOverdueCheck(record: LiveRecord): void {
     const { recordTimers, store } = this.#parts
     recordTimers.arm(record, recordTimers.wall.now() + this.#overdueMs)
-    if (store.size > this.#crowdedAt) store.release(record)
+    if (store.size > this.#replicaEvictionSize) store.release(record)
   }
 
   /** Moves a due record to the backlog, because its queue is full or no worker has its handler. */
   defer(record: LiveRecord): void {
-    this.#wait(record)
+    this.#armStartDeadline(record)
     this.#backlog.add(record)
   }
 
   /**
    * Returns false if an `inOrder` task must wait for predecessors. The record is adopted again when they have ended.
    */
-  hasTurn(record: LiveRecord, now: number): boolean {
+  admitOrdered(record: LiveRecord, now: number): boolean {
     if (this.orderedTasks.admits(record, now)) return true
-    this.#wait(record)
+    this.#armStartDeadline(record)
     return false
   }
 
@@ -194,9 +195,9 @@ export class RecordCache {
     let isBehind = false
     for (const range of ranges) {
       this.#horizon.acquired(range)
-      const due = this.#away.get(range)
+      const due = this.#earliestEvictedDue.get(range)
       if (due === undefined) continue
-      this.#away.delete(range)
+      this.#earliestEvictedDue.delete(range)
       this.#dueLoader.rewind(range, due)
       isBehind = true
     }
@@ -204,34 +205,34 @@ export class RecordCache {
   }
 
   /** Sets the timer of a blocked record to its `startWithin` deadline, or clears the timer if it has none. */
-  #wait(record: LiveRecord): void {
-    const by = lateFrom(record)
+  #armStartDeadline(record: LiveRecord): void {
+    const by = earliestStartDeadline(record)
     if (by === NEVER) this.#parts.recordTimers.disarm(record)
     else this.#parts.recordTimers.arm(record, by)
   }
 
   /** Returns true if the record must stay in memory even though it is indexed. */
-  holds(record: LiveRecord): boolean {
-    if (isMark(record.definition)) return true
+  mustStayInMemory(record: LiveRecord): boolean {
+    if (isMarker(record.definition)) return true
     let isOpen = false
     for (const run of record.runs) {
       if (run.place !== 'idle') return true
       // A suspended run can wait for days, so it does not keep its record in memory.
       if (!isRunEnd(run.state) && run.state !== 'waiting') isOpen = true
     }
-    if (this.#hasTurnOutOfReach(record)) return true
-    if (this.#backlog.isLeaving(record) || this.#isWaiting(record)) return false
+    if (this.#isActiveBeyondLookahead(record)) return true
+    if (this.#backlog.isEvictable(record) || this.#isWaiting(record)) return false
     if (!isOpen && (!this.#dueLoader.covers(record.range, record.dueAt, record.id) || this.#isAsleep(record)))
       return false
-    return this.#parts.store.size <= this.#crowdedAt || !this.#isOthers(record)
+    return this.#parts.store.size <= this.#replicaEvictionSize || !this.#isDueElsewhere(record)
   }
 
   /**
    * Returns true for an active `inOrder` task that the due loader would not reload in time, because the clock was set
    * back.
    */
-  #hasTurnOutOfReach(record: LiveRecord): boolean {
-    if (record.definition.policy.inOrder !== true || !this.orderedTasks.hasTurn(record)) return false
+  #isActiveBeyondLookahead(record: LiveRecord): boolean {
+    if (record.definition.policy.inOrder !== true || !this.orderedTasks.isActive(record)) return false
     return !this.#dueLoader.covers(record.range, record.dueAt, record.id)
   }
 
@@ -241,12 +242,12 @@ export class RecordCache {
 
   /** Returns true for an active `inOrder` task that will not resume for a long time. */
   #isAsleep(record: LiveRecord): boolean {
-    if (record.definition.policy.inOrder !== true || !this.orderedTasks.hasTurn(record)) return false
-    return startOf(record) > this.#parts.recordTimers.wall.now() + ASLEEP_MS
+    if (record.definition.policy.inOrder !== true || !this.orderedTasks.isActive(record)) return false
+    return nextAttemptAt(record) > this.#parts.recordTimers.wall.now() + LONG_SLEEP_MS
   }
 
   /** Returns true if the record is due and another node owns it. */
-  #isOthers(record: LiveRecord): boolean {
+  #isDueElsewhere(record: LiveRecord): boolean {
     const { ownership, recordTimers } = this.#parts
     return record.dueAt <= recordTimers.wall.now() && !ownership().ownsTask(record)
   }
@@ -256,17 +257,18 @@ export class RecordCache {
     this.#parts.recordTimers.disarm(record)
     const { range, indexedDue } = record
     if (this.#dueLoader.covers(range, indexedDue, record.id))
-      this.#away.set(range, Math.min(indexedDue, this.#away.get(range) ?? NEVER))
-    if (this.#isAsleep(record)) this.orderedTasks.sleeps(record, startOf(record))
-    if (this.#backlog.left(record)) this.#dueLoader.passedOver(record.range, record.indexedDue, record.id)
+      this.#earliestEvictedDue.set(range, Math.min(indexedDue, this.#earliestEvictedDue.get(range) ?? NEVER))
+    if (this.#isAsleep(record)) this.orderedTasks.scheduleReload(record, nextAttemptAt(record))
+    if (this.#backlog.onEvicted(record))
+      this.#dueLoader.markForReload(record.range, record.indexedDue, record.id)
   }
 
   /** Moves backlog records to the dispatcher's queues, as far as capacity allows. */
-  takeBacklog(): void {
+  drainBacklog(): void {
     this.orderedTasks.next()
     if (this.#backlog.size > 0)
       this.#backlog.take(this.#roomFor, record => this.#parts.lifecycle.settle(record))
-    if (this.#backlog.hasPassedOver) this.advance(this.#parts.recordTimers.wall.now())
+    if (this.#backlog.hasEvicted) this.advance(this.#parts.recordTimers.wall.now())
   }
 
   advance(now: number): void {
@@ -276,11 +278,11 @@ export class RecordCache {
 }
 
 /** Returns the earliest `startWithin` deadline among the task's next occurrence and its unstarted runs. */
-function lateFrom(record: LiveRecord): number {
+function earliestStartDeadline(record: LiveRecord): number {
   const { startWithinMs } = record.definition.policy
   if (startWithinMs === undefined) return NEVER
   const next = record.paused || record.nextAt === NEVER ? NEVER : record.nextAt + startWithinMs
-  return Math.min(next, ...record.runs.map(startsBy))
+  return Math.min(next, ...record.runs.map(startDeadlineOf))
 }
 
 function hasUnofferedRun(record: LiveRecord): boolean {
@@ -291,11 +293,11 @@ function hasUnofferedRun(record: LiveRecord): boolean {
 }
 
 /** Returns when the task's next attempt is due, ignoring runs that are already queued or running. */
-export function startOf(record: LiveRecord): number {
+export function nextAttemptAt(record: LiveRecord): number {
   let due = record.paused ? NEVER : record.nextAt
   for (const run of record.runs) {
     if ((run.state !== 'retrying' && run.state !== 'waiting') || run.place !== 'idle') continue
-    const at = record.goesOnAt(run)
+    const at = record.resumeTimeOf(run)
     if (at < due && record.isOpen(run)) due = at
   }
   return due

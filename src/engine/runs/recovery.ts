@@ -16,13 +16,20 @@ import { NEVER, NO_BYTES, NOT_YET } from '../../model/task/record.ts'
 import type { RunState } from '../../model/task/states.ts'
 import { setPaused, startAttempt } from '../../model/task/transitions.ts'
 import { bareOutcome, type OutcomeMessage } from '../../model/wire/worker-protocol.ts'
-import type { ClaimAnswer, RunGate } from '../dispatch/due-run.ts'
-import { KEPT_MS } from '../dispatch/left-runs.ts'
+import type { GateDecision, RunGate } from '../dispatch/due-run.ts'
+import { DETACHED_RETENTION_MS } from '../dispatch/left-runs.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { EventReader } from '../events/events.ts'
 import { CommitWait } from './commit-log.ts'
 import type { EngineContext } from './context.ts'
-import { mark, quarantineMs, setAside, wasDisconnected, wasLost, wasLostAlone } from './crash-marks.ts'
+import {
+  markAsPoison,
+  quarantineMs,
+  setCrashMark,
+  wasDisconnected,
+  wasLost,
+  wasLostInQuarantine,
+} from './crash-marks.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import { Quarantine } from './quarantine.ts'
@@ -41,7 +48,7 @@ export interface RecoveryParts extends EngineContext {
  * Maximum runs that wait in quarantine only because they may have started. Further runs start as soon as their start is
  * committed. A higher value delays more tasks after a busy process crashes. A lower value may miss the poison run.
  */
-const UNSURE_MAX = 100
+const UNCONFIRMED_SUSPECTS_MAX = 100
 
 /**
  * From this attempt on, the crash mark is committed together with the start. This stops a handler that repeatedly kills its process before
@@ -60,7 +67,7 @@ export class Recovery implements RunGate<LiveRun> {
   /** The longest that each run may have been running when its process died. */
   readonly #ranMs = new WeakMap<LiveRun, number>()
   /** Runs whose lost attempt does not count against them, for example because only a connection failed. */
-  readonly #cutOff = new WeakSet<LiveRun>()
+  readonly #excused = new WeakSet<LiveRun>()
   /** Runs for a worker on another machine. They may never arrive and cannot kill this process, so their mark waits for the worker's report. */
   readonly #blamedOnEntry = new WeakSet<LiveRun>()
   /** The run that is blamed if the process dies now. */
@@ -84,11 +91,11 @@ export class Recovery implements RunGate<LiveRun> {
   /** Chooses the run's crash precaution before the run is offered. Returns false if the run must not start. */
   prepare(run: LiveRun): boolean {
     // Fast path: almost no run has been involved in a crash.
-    if (run.body.length === 0 && run.fence === 0 && run.precaution === 'none' && this.possibleStarts.isCalm)
+    if (run.body.length === 0 && run.fence === 0 && run.precaution === 'none' && this.possibleStarts.isEmpty)
       return true
-    if (wasLostAlone(run)) {
+    if (wasLostInQuarantine(run)) {
       // Deferred, because the caller is still changing the record.
-      this.#parts.clock.defer(() => this.#setAside(run))
+      this.#parts.clock.defer(() => this.#failAsPoison(run))
       return false
     }
     if (wasLost(run)) {
@@ -97,19 +104,19 @@ export class Recovery implements RunGate<LiveRun> {
     } else if (this.possibleStarts.mayHaveBegun(run)) run.precaution = 'alone'
     else {
       run.precaution = 'none'
-      mark(run, false)
+      setCrashMark(run, false)
     }
     return true
   }
 
-  wants(run: LiveRun): boolean {
+  appliesTo(run: LiveRun): boolean {
     return run.precaution !== 'none'
   }
 
-  enter(run: LiveRun, done: (go: ClaimAnswer) => void, isRemote = false): void {
+  enter(run: LiveRun, done: (mayStart: GateDecision) => void, isRemote = false): void {
     if (isRemote) this.#blamedOnEntry.add(run)
     else this.#blamedOnEntry.delete(run)
-    if (run.precaution === 'alone' && this.#quarantine.waiting >= UNSURE_MAX && !wasLost(run))
+    if (run.precaution === 'alone' && this.#quarantine.waiting >= UNCONFIRMED_SUSPECTS_MAX && !wasLost(run))
       run.precaution = 'written'
     if (run.precaution === 'alone') this.#quarantine.enter(run, quarantineMs(this.#ranMs.get(run) ?? 0), done)
     else this.#claim(run, done)
@@ -119,13 +126,13 @@ export class Recovery implements RunGate<LiveRun> {
    * Records that a lost attempt is no evidence of a crash. The run is still quarantined, but its next attempt gets no
    * crash mark.
    */
-  cutOff(run: LiveRun): void {
-    mark(run, false)
-    this.#cutOff.add(run)
+  excuseLoss(run: LiveRun): void {
+    setCrashMark(run, false)
+    this.#excused.add(run)
   }
 
-  entered(run: LiveRun): void {
-    this.#quarantine.entered(run)
+  onHandlerStarted(run: LiveRun): void {
+    this.#quarantine.onHandlerStarted(run)
     if (!this.#blamedOnEntry.delete(run) || run.isFenced || !this.#mayBlame(run)) return
     this.#blame(run)
     this.#write(run)
@@ -134,14 +141,14 @@ export class Recovery implements RunGate<LiveRun> {
   /** Releases the run from quarantine. The end of its attempt is journaled by the end of the turn. */
   leave(run: LiveRun): void {
     if (this.#suspect === run) this.#suspect = undefined
-    this.#quarantine.over(run)
+    this.#quarantine.release(run)
   }
 
   /**
    * Adopts a task again after a gate has rejected its run. Another node may have changed the run while it waited, and a
    * retry scheduled by that node would otherwise never start.
    */
-  refused({ record }: LiveRun): void {
+  onRejected({ record }: LiveRun): void {
     // Deferred, because the gate may still journal a change to the run.
     this.#parts.clock.defer(() => {
       if (!record.gone) this.#parts.lifecycle.adopt(record)
@@ -154,7 +161,7 @@ export class Recovery implements RunGate<LiveRun> {
     this.#quarantine.pause()
     const run = this.#suspect
     if (run?.state !== 'running' || !this.#mayWrite(run)) return
-    mark(run, false)
+    setCrashMark(run, false)
     this.#write(run)
   }
 
@@ -163,20 +170,20 @@ export class Recovery implements RunGate<LiveRun> {
     this.#commitWait.stop()
   }
 
-  #claim(run: LiveRun, done: (go: boolean) => void): void {
+  #claim(run: LiveRun, done: (mayStart: boolean) => void): void {
     const { lifecycle } = this.#parts
     const { record, handle } = run
     const isWanted = (state: RunState): boolean => run.handle === handle && run.state === state
     // Another node may have started the run or taken ownership in the meantime.
     if (!isWanted('queued') || record.gone || !this.#owns(record)) return done(false)
     if (run.isFenced) return lifecycle.claimGate.enter(run, done)
-    const answer = (): void => {
+    const respond = (): void => {
       done(isWanted('running'))
       // The run was withdrawn before its handler was invoked, so the journaled start must be reverted.
       const isUnused = run.state === 'running' && run.place === 'idle' && !record.gone
       if (isUnused) lifecycle.attempts.outcome(run, bareOutcome(0, 'unstarted'))
     }
-    const counts = run.precaution === 'alone' && !this.#cutOff.delete(run) && !wasDisconnected(run)
+    const counts = run.precaution === 'alone' && !this.#excused.delete(run) && !wasDisconnected(run)
     if (!counts) this.#blamedOnEntry.delete(run)
     const isSuspect = counts && !this.#blamedOnEntry.has(run)
     startAttempt(run, this.#parts.now())
@@ -185,14 +192,14 @@ export class Recovery implements RunGate<LiveRun> {
     const isStandalone = !this.#parts.ownership().isShared
     const isMarkCommitted = isSuspect && (isStandalone || run.roundAttempts >= COMMITTED_MARK_ATTEMPT)
     if (isMarkCommitted) this.#blame(run)
-    else mark(run, false)
+    else setCrashMark(run, false)
     this.#write(run)
     this.#commitWait.afterCommit(record, () => {
       const mayMark = isWanted('running') && this.#mayBlame(run)
-      if (!isSuspect || isMarkCommitted || !mayMark) return answer()
+      if (!isSuspect || isMarkCommitted || !mayMark) return respond()
       this.#blame(run)
       this.#write(run)
-      this.#afterMarkSent(record, answer)
+      this.#afterMarkSent(record, respond)
     })
   }
 
@@ -205,7 +212,7 @@ export class Recovery implements RunGate<LiveRun> {
 
   #blame(run: LiveRun): void {
     this.#suspect = run
-    mark(run, true)
+    setCrashMark(run, true)
   }
 
   /** Calls back as soon as the crash mark outlives this process. Any longer wait is time in which an unrelated crash blames the run. */
@@ -222,16 +229,16 @@ export class Recovery implements RunGate<LiveRun> {
   }
 
   /** Clears the suspicion from a run whose handler did not crash the process. The caller journals the run. */
-  spared(run: LiveRun): void {
+  clearSuspicion(run: LiveRun): void {
     run.precaution = 'none'
     run.body = NO_BYTES
-    mark(run, false)
+    setCrashMark(run, false)
   }
 
   #clear(run: LiveRun): void {
     // If a concurrent attempt has won the merge, the stored crash mark belongs to that attempt.
     if (this.#parts.lifecycle.writer.isOutranked(run)) return
-    this.spared(run)
+    this.clearSuspicion(run)
     if (this.#mayWrite(run)) this.#write(run)
   }
 
@@ -250,7 +257,7 @@ export class Recovery implements RunGate<LiveRun> {
    * Fails a run that has crashed two processes. A recurring task is also paused, because its next run would crash
    * another.
    */
-  #setAside(run: LiveRun): void {
+  #failAsPoison(run: LiveRun): void {
     const { hlc, lifecycle, now, recordCache, store } = this.#parts
     const { record } = run
     const isOpen = run.state === 'queued' && run.place === 'idle' && record.isOpen(run)
@@ -261,7 +268,7 @@ export class Recovery implements RunGate<LiveRun> {
       kind: 'fatal',
       startedAt: run.startedAt,
       endedAt: now(),
-      body: setAside(run, lifecycle.runId(run)),
+      body: markAsPoison(run, lifecycle.runId(run)),
     }
     lifecycle.attempts.outcome(run, outcome)
     if (record.gone || record.paused || record.nextAt === NEVER) return
@@ -274,7 +281,7 @@ export class Recovery implements RunGate<LiveRun> {
 // leaves no trace. The next owner therefore treats every run that was due before the crash as a suspect.
 
 /** A range acquired within this time after a member became unreachable may have belonged to that member. */
-const DEATH_MS = 60_000
+const CRASH_TAKEOVER_WINDOW_MS = 60_000
 
 export class PossibleStarts implements EventReader {
   readonly #now: () => number
@@ -298,7 +305,7 @@ export class PossibleStarts implements EventReader {
   }
 
   /** Records that the previous process did not shut down cleanly. `now` is the start time of this process. */
-  unclean(now: number): void {
+  recordUncleanShutdown(now: number): void {
     this.#uncleanAt = now
   }
 
@@ -314,11 +321,11 @@ export class PossibleStarts implements EventReader {
   /** Called when this node acquires a range. */
   acquired(range: number): void {
     const now = this.#now()
-    if (now - this.#diedAt < DEATH_MS) this.#ranges.set(range, now)
+    if (now - this.#diedAt < CRASH_TAKEOVER_WINDOW_MS) this.#ranges.set(range, now)
   }
 
   /** True if this node has taken nothing over from a crashed process. */
-  get isCalm(): boolean {
+  get isEmpty(): boolean {
     return this.#uncleanAt === NOT_YET && this.#ranges.size === 0
   }
 
@@ -328,7 +335,7 @@ export class PossibleStarts implements EventReader {
    */
   isRecent(run: LiveRun): boolean {
     const until = Math.max(this.#uncleanAt, this.#ranges.get(run.record.range) ?? NOT_YET)
-    return run.instant <= until && this.#now() - until < KEPT_MS
+    return run.instant <= until && this.#now() - until < DETACHED_RETENTION_MS
   }
 
   /**

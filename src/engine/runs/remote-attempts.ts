@@ -7,7 +7,7 @@
  */
 
 import type { Steps } from '../../model/task/steps.ts'
-import { decodeNews, encodeNews } from '../../model/wire/steps.ts'
+import { decodeStepUpdate, encodeStepUpdate } from '../../model/wire/steps.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { LiveRun } from './live-run.ts'
 
@@ -21,21 +21,21 @@ interface RemoteStepParts {
    * Fetches the run's incoming entries from its owner, in base64. Resolves to null unless the owner has more than
    * `known`.
    */
-  readonly ask: (id: string, known: number) => Promise<string | null>
+  readonly fetchUpdate: (id: string, known: number) => Promise<string | null>
   /** Sends a step update to the run's handler. */
-  readonly tell: (run: LiveRun, bytes: Uint8Array) => void
+  readonly sendUpdate: (run: LiveRun, bytes: Uint8Array) => void
 }
 
 /** The interval between polls of the owners. A higher value delays the waiting handlers. */
-const ASK_MS = 1000
+const POLL_INTERVAL_MS = 1000
 /** Maximum concurrent polls. */
-const ASKS_MAX = 100
+const POLLS_MAX = 100
 
 export class RemoteStepUpdates {
   readonly #parts: RemoteStepParts
-  readonly #asked = new Set<LiveRun>()
+  readonly #polling = new Set<LiveRun>()
   /** The number of entries delivered to each run's handler. */
-  readonly #told = new WeakMap<LiveRun, number>()
+  readonly #deliveredCount = new WeakMap<LiveRun, number>()
   #timer: Timer | undefined
   /** The position in the list of runs at which the next round of polls starts. */
   #next = 0
@@ -45,52 +45,52 @@ export class RemoteStepUpdates {
   }
 
   /** Starts polling. Called when this node has released ranges to other owners. */
-  released(): void {
-    this.#timer ??= this.#parts.clock.setTimer(ASK_MS, () => this.#look())
+  startPolling(): void {
+    this.#timer ??= this.#parts.clock.setTimer(POLL_INTERVAL_MS, () => this.#pollAll())
   }
 
   stop(): void {
     this.#timer?.cancel()
   }
 
-  #look(): void {
+  #pollAll(): void {
     this.#timer = undefined
     const { running, owns } = this.#parts
     // Strict attempts receive their updates from strict/attempt-handover.ts.
     const runs = running().filter(({ record, isFenced }) => !isFenced && !owns(record.range))
-    if (runs.length > 0) this.released()
+    if (runs.length > 0) this.startPolling()
     const from = this.#next % Math.max(1, runs.length)
     for (const run of [...runs.slice(from), ...runs.slice(0, from)]) {
-      if (this.#asked.size >= ASKS_MAX) return
+      if (this.#polling.size >= POLLS_MAX) return
       this.#next++
       // A run without steps needs no poll yet, but keeps the timer alive because it may start a step later.
-      if (run.steps !== undefined && !this.#asked.has(run)) this.#ask(run, run.steps)
+      if (run.steps !== undefined && !this.#polling.has(run)) this.#poll(run, run.steps)
     }
   }
 
-  #ask(run: LiveRun, steps: Steps): void {
-    const { ask, runId } = this.#parts
+  #poll(run: LiveRun, steps: Steps): void {
+    const { fetchUpdate: ask, runId } = this.#parts
     // If this node is still a replica of the task, replication may already have delivered new entries.
-    this.#tell(run, steps)
-    this.#asked.add(run)
-    ask(runId(run), steps.cameCount)
+    this.#deliver(run, steps)
+    this.#polling.add(run)
+    ask(runId(run), steps.incomingCount)
       .then(
-        news => {
-          if (news === null || run.place !== 'sent' || run.steps !== steps) return
-          for (const entry of decodeNews(Buffer.from(news, 'base64')).entries) steps.take(entry)
-          this.#tell(run, steps)
+        update => {
+          if (update === null || run.place !== 'sent' || run.steps !== steps) return
+          for (const entry of decodeStepUpdate(Buffer.from(update, 'base64')).entries) steps.take(entry)
+          this.#deliver(run, steps)
         },
         // Ignore errors: the next poll retries if the run is still open. An owner on an older version does not support
         // this request.
         () => undefined,
       )
-      .finally(() => this.#asked.delete(run))
+      .finally(() => this.#polling.delete(run))
   }
 
-  #tell(run: LiveRun, steps: Steps): void {
-    const count = steps.cameCount
-    if (count <= (this.#told.get(run) ?? 0)) return
-    this.#told.set(run, count)
-    this.#parts.tell(run, encodeNews({ committed: 0, entries: [...steps.came()] }))
+  #deliver(run: LiveRun, steps: Steps): void {
+    const count = steps.incomingCount
+    if (count <= (this.#deliveredCount.get(run) ?? 0)) return
+    this.#deliveredCount.set(run, count)
+    this.#parts.sendUpdate(run, encodeStepUpdate({ committed: 0, entries: [...steps.incomingEntries()] }))
   }
 }

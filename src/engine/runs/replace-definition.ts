@@ -12,17 +12,17 @@
 
 import { type Definition, withSchedule } from '../../model/task/definition.ts'
 import { NEVER, NOT_YET } from '../../model/task/record.ts'
-import { staysPut } from '../../model/task/schedule/auto-jitter.ts'
-import type { Exceptions } from '../../model/task/schedule/calendars/exceptions.ts'
+import { keepsAutoJitter } from '../../model/task/schedule/auto-jitter.ts'
+import type { ScheduleExceptions } from '../../model/task/schedule/calendars/exceptions.ts'
 import { Jitter } from '../../model/task/schedule/jitter.ts'
 import { stableJitter } from '../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule, Schedule } from '../../model/task/schedule/schedule.ts'
 import { isRunEnd } from '../../model/task/states.ts'
-import { firedUnder, maxOf, replaceDefinition } from '../../model/task/transitions.ts'
-import { awaitedOf } from '../../model/task/when.ts'
+import { carriedOccurrenceCount, maxOccurrencesOf, replaceDefinition } from '../../model/task/transitions.ts'
+import { dependencyIdsOf } from '../../model/task/when.ts'
 import { bareOutcome } from '../../model/wire/worker-protocol.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { doneUpTo, isFromCompletion } from './exceptions.ts'
+import { isFromCompletion, lastProcessedAt } from './exceptions.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
 
@@ -42,43 +42,46 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
     given,
     before.hasExtendedSchedule ? lifecycle.exceptions.of(before) : undefined,
   )
-  const goesOn = isContinued(record, definition)
-  const isMoved = !goesOn && !before.recurring && !definition.recurring
-  if (!goesOn && !isMoved && !record.paused && record.nextAt <= now()) {
-    lifecycle.occurrences.reached(record, now())
+  const continues = isContinued(record, definition)
+  const isMoved = !continues && !before.recurring && !definition.recurring
+  if (!continues && !isMoved && !record.paused && record.nextAt <= now()) {
+    lifecycle.occurrences.openDueRuns(record, now())
     if (record.gone || (record.nextAt === NEVER && !record.hasOpenRun)) return false
   }
   // Journal unwritten runs first. The new version marks their occurrences as reached, so a crash would otherwise lose
   // them.
   if (record.runs.some(run => run.n === 0 && record.isOpen(run) && !(isMoved && isDropped(run))))
     store.updated(record, { times: true })
-  const fired = goesOn && !definition.recurring ? record.fired : firedUnder(record, definition)
+  const fired = continues && !definition.recurring ? record.fired : carriedOccurrenceCount(record, definition)
   const messages = lifecycle.steps.earlyMessages(record)
   lifecycle.steps.keepPayloads(record)
   const due = Number.isFinite(record.next) ? record.next : Math.floor(now())
-  const changedAt = Math.min(goesOn ? doneUpTo(record) : Math.floor(definition.madeAt), Math.floor(now()))
+  const changedAt = Math.min(
+    continues ? lastProcessedAt(record) : Math.floor(definition.madeAt),
+    Math.floor(now()),
+  )
   const moved = progressWithNewJitter(lifecycle, record, definition, changedAt)
-  const next = nextOf(parts, record, definition, goesOn, fired, moved?.since)
+  const next = nextOf(parts, record, definition, continues, fired, moved?.since)
   lifecycle.hooks.taskReplacing(record)
   replaceDefinition(record, definition, next, fired, hlc(), store.actorOf(record))
   if (moved !== undefined) record.lastAt = moved.lastAt
-  if (definition.hasExtendedSchedule) lifecycle.exceptions.begin(record, moved?.since ?? changedAt)
+  if (definition.hasExtendedSchedule) lifecycle.exceptions.startVersion(record, moved?.since ?? changedAt)
   store.created(record)
-  const isSameLine =
+  const isSameQueue =
     before.name === definition.name &&
     before.tenant === definition.tenant &&
     before.policy.priority === definition.policy.priority
   for (const run of [...record.runs]) {
     const isTooEarly =
       isEarly(run) &&
-      run.instant !== (definition.hasExtendedSchedule ? lifecycle.exceptions.earlyAt(record) : record.next)
+      run.instant !== (definition.hasExtendedSchedule ? lifecycle.exceptions.earlyRunAt(record) : record.next)
     if ((isMoved && isDropped(run)) || isTooEarly) lifecycle.cancellation.cancelRun(run, 'replaced')
-    else if (!isSameLine) takeOutOfLine(lifecycle, run)
+    else if (!isSameQueue) withdrawFromQueue(lifecycle, run)
   }
   if (record.next === NEVER && !record.hasOpenRun)
-    endWith(lifecycle, record, Math.max(due, record.lastAt + 1))
+    cancelLastOccurrence(lifecycle, record, Math.max(due, record.lastAt + 1))
   else {
-    lifecycle.steps.takeOver(record, messages)
+    lifecycle.steps.transferMessages(record, messages)
     lifecycle.adopt(record)
   }
   return true
@@ -88,17 +91,21 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
  * How long a past skip is retained. A later backfill needs the skip, and a partitioned owner may return with a run for
  * the skipped occurrence. Retention is limited because older versions do not run tasks that have skips.
  */
-const PAST_SKIPS_MS = 30 * 86_400_000
+const PAST_SKIP_RETENTION_MS = 30 * 86_400_000
 
 /**
  * Returns the definition with the record's skips. Past skips do not replace skips that the definition already has, such
  * as those from a backup.
  */
-export function withSkipsOf(record: LiveRecord, definition: Definition, exceptions?: Exceptions): Definition {
+export function withSkipsOf(
+  record: LiveRecord,
+  definition: Definition,
+  exceptions?: ScheduleExceptions,
+): Definition {
   if (!record.definition.hasExtendedSchedule || !definition.recurring) return definition
   const schedule = definition.schedule as RecurringSchedule
-  if (awaitedOf(schedule) !== undefined) return definition
-  const since = doneUpTo(record) - (schedule.skips === undefined ? PAST_SKIPS_MS : 0)
+  if (dependencyIdsOf(schedule) !== undefined) return definition
+  const since = lastProcessedAt(record) - (schedule.skips === undefined ? PAST_SKIP_RETENTION_MS : 0)
   const skips = (record.definition.schedule as RecurringSchedule).skips?.filter(({ to }) => to > since) ?? []
   if (skips.length === 0) return definition
   const jitter = new Jitter(record.definition, exceptions)
@@ -141,14 +148,14 @@ function progressWithNewJitter(
 }
 
 /** Returns `given` with the task's existing `jitter: 'auto'` delay, if that delay still applies. */
-export function keepingDelay(known: Definition, given: Definition): Definition {
+export function withExistingJitter(known: Definition, given: Definition): Definition {
   const [before, schedule] = [known.schedule, given.schedule]
-  if (before.kind === 'at' || schedule.kind === 'at' || !staysPut(before, schedule)) return given
+  if (before.kind === 'at' || schedule.kind === 'at' || !keepsAutoJitter(before, schedule)) return given
   return withSchedule(given, { ...schedule, jitterMs: before.jitterMs, autoJitter: before.autoJitter })
 }
 
 /** Compares two schedules while ignoring skips, which are not a scheduling option. */
-export function isSameButSkips(before: Definition, given: Definition): boolean {
+export function isSameIgnoringSkips(before: Definition, given: Definition): boolean {
   if (before.scheduleText === given.scheduleText) return true
   return (
     before.hasExtendedSchedule &&
@@ -160,7 +167,7 @@ export function isSameButSkips(before: Definition, given: Definition): boolean {
  * Ends a task whose new definition has no occurrences. Cancelling the old next occurrence notifies the callers that
  * await it.
  */
-function endWith(lifecycle: Lifecycle, record: LiveRecord, instant: number): void {
+function cancelLastOccurrence(lifecycle: Lifecycle, record: LiveRecord, instant: number): void {
   const run = new LiveRun(record, instant, false)
   record.addRun(run)
   lifecycle.cancellation.cancelRun(run, 'replaced')
@@ -200,7 +207,7 @@ function isDropped(run: LiveRun): boolean {
 }
 
 /** Withdraws a run that is queued under the old handler, tenant or priority, so that it can be offered again. */
-function takeOutOfLine(lifecycle: Lifecycle, run: LiveRun): void {
+function withdrawFromQueue(lifecycle: Lifecycle, run: LiveRun): void {
   if (run.place !== 'queued' && run.place !== 'claiming') return
   lifecycle.withdrawRun(run, 'replaced')
   // The run was claimed but never started, so revert the claim.
@@ -212,23 +219,23 @@ function nextOf(
   { lifecycle, now }: ReplaceParts,
   record: LiveRecord,
   definition: Definition,
-  goesOn: boolean,
+  continues: boolean,
   fired: number,
   movedSince: number | undefined,
 ): number {
   const recurrence = lifecycle.occurrences.recurrence({ definition })
-  if (recurrence === undefined) return goesOn ? record.next : freeInstant(record, definition.at)
+  if (recurrence === undefined) return continues ? record.next : unusedRunTime(record, definition.at)
   const schedule = definition.schedule as RecurringSchedule
-  if (fired >= maxOf(schedule)) return NEVER
+  if (fired >= maxOccurrencesOf(schedule)) return NEVER
   // With an extended schedule, `next` may be a check time instead of an occurrence.
   if (
-    goesOn &&
+    continues &&
     record.definition.hasExtendedSchedule &&
     !definition.hasExtendedSchedule &&
     !isFromCompletion(schedule)
   )
-    return recurrence.next(doneUpTo(record)) ?? NEVER
-  if (goesOn && record.next !== NEVER) {
+    return recurrence.next(lastProcessedAt(record)) ?? NEVER
+  if (continues && record.next !== NEVER) {
     const { end = NEVER, jitterMs = 0 } = schedule
     return record.next - stableJitter(definition.id, jitterMs) > end ? NEVER : record.next
   }
@@ -243,7 +250,7 @@ function nextOf(
 /**
  * Returns the first time at or after `from` that no run of the task has used. Reusing a time would duplicate a run ID.
  */
-function freeInstant(record: LiveRecord, from: number): number {
+function unusedRunTime(record: LiveRecord, from: number): number {
   let at = from
   while (record.findRun(at) !== undefined || at === record.lastAt || record.kept.includes(at)) at++
   return at

@@ -3,25 +3,25 @@
  * event for the end of a run also waits for its commit, and comes from engine/requests/results.ts.
  */
 
-import { dueAfter, type FreezeView } from '../../model/task/freeze.ts'
+import { effectiveDueTime, type FreezeView } from '../../model/task/freeze.ts'
 import type { RunEnd } from '../../model/task/states.ts'
-import { isShown, type ShownStep, type StepEntry } from '../../model/task/steps/entries.ts'
+import { isVisibleStep, type StepEntry, type VisibleStep } from '../../model/task/steps/entries.ts'
 import { NOTE, noteOf } from '../../model/task/steps/notes.ts'
 import type { OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { Events } from '../events/events.ts'
 import { LateEvents, type LateEventsParts } from './commit-log.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import type { Missed } from './occurrences.ts'
+import type { MissedOccurrences } from './occurrences.ts'
 import { runView } from './views.ts'
 
 /** The outcomes in which the handler returned or threw. */
-const ENDS: readonly OutcomeMessage['kind'][] = ['completed', 'failed', 'fatal']
+const FINAL_OUTCOMES: readonly OutcomeMessage['kind'][] = ['completed', 'failed', 'fatal']
 
 export class RunEvents {
   readonly #events: Events
   readonly #freeze: () => FreezeView | undefined
   /** Rate-limited runs. They are excluded from the lateness statistics, because their delay is intentional. */
-  readonly #paced = new WeakSet<LiveRun>()
+  readonly #rateLimited = new WeakSet<LiveRun>()
 
   /** `freeze` returns the most recent freeze. Frozen time counts as neither lateness nor an outage. */
   constructor(events: Events, freeze: () => FreezeView | undefined) {
@@ -30,40 +30,40 @@ export class RunEvents {
   }
 
   /** Reports occurrences that passed without a run. */
-  missed(record: LiveRecord, { count, from, to, why }: Missed, now: number): void {
+  missed(record: LiveRecord, { count, from, to, why }: MissedOccurrences, now: number): void {
     const { counters, totals } = this.#events
     const { name } = record.definition
     counters.missed += count
-    counters.missedMs = Math.max(counters.missedMs, now - dueAfter(this.#freeze(), from, now))
+    counters.missedMs = Math.max(counters.missedMs, now - effectiveDueTime(this.#freeze(), from, now))
     totals.of(name).missed += count
     this.#events.record({ type: 'missed', task: record.id, name, count, from, to, why })
   }
 
-  paced(run: LiveRun): void {
-    this.#paced.add(run)
+  markRateLimited(run: LiveRun): void {
+    this.#rateLimited.add(run)
   }
 
   /** Reports that an attempt has started or has resumed after a wait. */
   started(run: LiveRun): void {
     const { watcher } = this.#events
     if (watcher?.wants(run.record.definition.name) !== true) return
-    if ((run.steps?.enteredAt ?? 0) === 0) watcher.started(run.record, run)
+    if ((run.steps?.attemptStartedAt ?? 0) === 0) watcher.started(run.record, run)
     // A run that is blocked by a replay mismatch is only being rechecked, so it emits no event.
-    else if (noteOf(run.steps, NOTE.hold) === undefined) watcher.wentOn(run.record, run)
+    else if (noteOf(run.steps, NOTE.hold) === undefined) watcher.resumed(run.record, run)
   }
 
   /** Records the handler's duration and the run's lateness. `wasResumed` is true if the run continued after a wait. */
-  handled(run: LiveRun, { startedAt, endedAt }: OutcomeMessage, goesOn: boolean): void {
+  recordTiming(run: LiveRun, { startedAt, endedAt }: OutcomeMessage, wasResumed: boolean): void {
     const { lateness, totals } = this.#events
     const { name, policy, madeAt } = run.record.definition
     const handler = totals.of(name)
     handler.busyMs += Math.max(0, endedAt - startedAt)
-    if (run.attempt !== 1 || run.manual || goesOn || policy.backfill !== undefined) return
-    const instant = dueAfter(this.#freeze(), run.instant, startedAt)
+    if (run.attempt !== 1 || run.manual || wasResumed || policy.backfill !== undefined) return
+    const instant = effectiveDueTime(this.#freeze(), run.instant, startedAt)
     handler.lag.record(Math.max(0, startedAt - instant))
     // A task can be scheduled for a time in the past, so lateness counts from its creation at the earliest.
     const dueAt = Math.max(instant, madeAt)
-    if (!this.#paced.has(run)) lateness.record(Math.max(0, startedAt - dueAt))
+    if (!this.#rateLimited.has(run)) lateness.record(Math.max(0, startedAt - dueAt))
   }
 
   /** Reports a failed attempt that will be retried. */
@@ -95,7 +95,7 @@ export class RunEvents {
 
   /** Reports that a handler finished after its attempt had already been abandoned. */
   endedLate({ record }: LiveRun, run: string, attempt: number, outcome: OutcomeMessage | undefined): void {
-    if (outcome === undefined || !ENDS.includes(outcome.kind)) return
+    if (outcome === undefined || !FINAL_OUTCOMES.includes(outcome.kind)) return
     const ended = outcome.kind === 'completed' ? 'completed' : 'failed'
     const { name } = record.definition
     this.#events.record({ type: 'late-end', task: record.id, name, run, attempt, ended })
@@ -115,37 +115,38 @@ export class StepEvents {
   /** Reports finished steps once they are committed. */
   ended(run: LiveRun, entries: readonly StepEntry[]): void {
     if (this.#parts.events.watcher === undefined) return
-    for (const entry of entries) if (isShown(entry) && entry.state !== 'open') this.#onceCommitted(run, entry)
+    for (const entry of entries)
+      if (isVisibleStep(entry) && entry.state !== 'open') this.#onceCommitted(run, entry)
   }
 
   /** Reports failed tries of steps immediately, because they are not journaled. */
-  tried(run: LiveRun, entries: readonly StepEntry[]): void {
+  tryFailed(run: LiveRun, entries: readonly StepEntry[]): void {
     const { watcher } = this.#parts.events
     for (const entry of entries)
-      if (isShown(entry) && watcher?.wants(run.record.definition.name) === true)
+      if (isVisibleStep(entry) && watcher?.wants(run.record.definition.name) === true)
         watcher.step(run.record, run, entry)()
   }
 
   /** Reports that the run is suspended, once that is committed. */
-  waits(run: LiveRun): void {
+  suspended(run: LiveRun): void {
     this.#onceCommitted(run, undefined)
   }
 
-  #onceCommitted(run: LiveRun, step: ShownStep | undefined): void {
+  #onceCommitted(run: LiveRun, step: VisibleStep | undefined): void {
     const { events, commitLog } = this.#parts
     const { watcher } = events
     if (watcher?.wants(run.record.definition.name) !== true) return
     const { record } = run
-    const tell = step === undefined ? watcher.waits(record, run) : watcher.step(record, run, step)
+    const emit = step === undefined ? watcher.waits(record, run) : watcher.step(record, run, step)
     const log = commitLog()
     const position = log.position(record)
-    const told = (): void => {
+    const emitIfCurrent = (): void => {
       // Omit the wait event if the run has already resumed.
-      if (step !== undefined || run.state === 'waiting') tell()
+      if (step !== undefined || run.state === 'waiting') emit()
     }
     log.committed(position, error => {
-      if (error === undefined) told()
-      else this.#late.wait(record.definition.name, position, error, told)
+      if (error === undefined) emitIfCurrent()
+      else this.#late.wait(record.definition.name, position, error, emitIfCurrent)
     })
   }
 }

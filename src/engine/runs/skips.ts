@@ -29,15 +29,16 @@ export function setSkips(
   }
   const definition = withSchedule(record.definition, schedule)
   // Once the schedule is no longer extended, `next` must be an occurrence again.
-  const isInstant = !definition.hasExtendedSchedule && record.next !== NEVER && !isFromCompletion(schedule)
-  const next = isInstant
+  const needsOccurrence =
+    !definition.hasExtendedSchedule && record.next !== NEVER && !isFromCompletion(schedule)
+  const next = needsOccurrence
     ? (lifecycle.occurrences.recurrence({ definition })?.next(done) ?? NEVER)
     : record.next
   // Journal unwritten runs first. The new version marks their occurrences as reached, so a crash would otherwise lose
   // them.
   if (record.runs.some(run => run.n === 0 && record.isOpen(run))) store.updated(record, { times: true })
   replaceDefinition(record, definition, next, record.fired, hlc(), store.actorOf(record))
-  if (definition.hasExtendedSchedule) lifecycle.exceptions.begin(record, done)
+  if (definition.hasExtendedSchedule) lifecycle.exceptions.startVersion(record, done)
   store.created(record)
 }
 
@@ -45,11 +46,11 @@ export function withSpan(skips: readonly Skip[], span: Skip): readonly Skip[] {
   return [...withoutSpan(skips, span), span].sort((a, b) => a.from - b.from)
 }
 
-export function withoutSpan(skips: readonly Skip[], gone: Skip): Skip[] {
+export function withoutSpan(skips: readonly Skip[], removed: Skip): Skip[] {
   return skips
     .flatMap(({ from, to }) => [
-      { from, to: Math.min(to, gone.from - 1) },
-      { from: Math.max(from, gone.to + 1), to },
+      { from, to: Math.min(to, removed.from - 1) },
+      { from: Math.max(from, removed.to + 1), to },
     ])
     .filter(({ from, to }) => from <= to)
 }

@@ -13,19 +13,19 @@ import { isNotice } from '../../model/task/notices.ts'
 import { NEVER } from '../../model/task/record.ts'
 import { isRunEnd, type RunEnd } from '../../model/task/states.ts'
 import { progressNote, storeStart } from '../../model/task/steps/continuation.ts'
-import { STEP_ENTRY, type StepEntry } from '../../model/task/steps/entries.ts'
-import { type Hold, holdOf, NOTE, noted, noteOf } from '../../model/task/steps/notes.ts'
+import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../model/task/steps/entries.ts'
+import { type Hold, holdOf, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
 import { RECORD_BYTES_MAX } from '../../model/task/steps/pieces.ts'
 import { receiptOf } from '../../model/task/steps/receipts.ts'
 import { Steps } from '../../model/task/steps.ts'
 import { requeue, suspend, wakeRun } from '../../model/task/transitions.ts'
-import { awaitedOf } from '../../model/task/when.ts'
+import { dependencyIdsOf } from '../../model/task/when.ts'
 import { wireError } from '../../model/wire/frame.ts'
-import { byClock, decodeSteps, encodeNews, type StepsMessage } from '../../model/wire/steps.ts'
+import { decodeSteps, encodeStepUpdate, type StepsMessage, shiftToClock } from '../../model/wire/steps.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../ports/clock.ts'
 import { oncePublished } from './commit-log.ts'
-import { gotFurther, isSetAside } from './crash-marks.ts'
+import { isPoison, madeProgress } from './crash-marks.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
@@ -34,20 +34,20 @@ import { Children } from './steps/children.ts'
 import { CleanUps } from './steps/clean-ups.ts'
 import { HeldRuns } from './steps/held-runs.ts'
 import { Notices } from './steps/notices.ts'
-import { Pieces } from './steps/pieces.ts'
+import { ResultChunks } from './steps/pieces.ts'
 import { RemoteSteps } from './steps/remote-steps.ts'
 
 /** The delay before retrying a failed read or an unfinished commit wait. */
-const AGAIN_MS = 500
+const RETRY_DELAY_MS = 500
 /** A failed run's result chunks are retained this long beyond the period in which the run can be retried. */
-const SWEEP_LATER_MS = 86_400_000
+const CHUNK_GRACE_MS = 86_400_000
 
 export class StepRecorder {
   readonly #lifecycle: FeatureLifecycle
   readonly #parts: RunContext
   readonly #deadMs: number
   readonly #events: StepEvents
-  readonly #pieces: Pieces
+  readonly #chunks: ResultChunks
   readonly #children: Children
   readonly #notices: Notices
   readonly cleanUps: CleanUps
@@ -63,24 +63,24 @@ export class StepRecorder {
     this.#parts = parts
     this.#deadMs = deadMs
     this.#events = new StepEvents(parts)
-    const pieces = new Pieces(parts, record => lifecycle.expiry.drop(record))
-    const children = new Children(lifecycle, parts, (run, entry) => this.#give(run, entry))
-    this.#pieces = pieces
+    const chunks = new ResultChunks(parts, record => lifecycle.expiry.drop(record))
+    const children = new Children(lifecycle, parts, (run, entry) => this.#deliver(run, entry))
+    this.#chunks = chunks
     this.#children = children
     this.#notices = new Notices({
       ...parts,
       lifecycle,
       children,
-      pieces,
+      chunks,
       send: (record, name, json, number) => this.message(record, record.id, name, json, number),
-      askAgain: ask => this.#askAgain(ask),
+      retryLater: retry => this.#retryLater(retry),
     })
-    this.cleanUps = new CleanUps(lifecycle, parts, pieces)
+    this.cleanUps = new CleanUps(lifecycle, parts, chunks)
     this.remote = new RemoteSteps({
       ...parts,
       lifecycle,
       cleanUps: this.cleanUps,
-      askAgain: ask => this.#askAgain(ask),
+      retryLater: retry => this.#retryLater(retry),
     })
     this.held = new HeldRuns(parts, record => lifecycle.settle(record))
   }
@@ -89,7 +89,7 @@ export class StepRecorder {
    * Handles notices, child retry requests and new cleanup tasks. Returns true if the record must not go to a worker
    * now.
    */
-  takesUp(record: LiveRecord): boolean {
+  intercepts(record: LiveRecord): boolean {
     const { definition } = record
     if (isNotice(definition)) return this.#notices.take(record)
     const { extras } = definition
@@ -102,10 +102,10 @@ export class StepRecorder {
   // --- Steps reported by handlers
 
   /** Handles a step message from the run's handler. `isLate` means that the run has already been cancelled. */
-  said(run: LiveRun, bytes: Uint8Array, isLate = false): void {
+  onStepMessage(run: LiveRun, bytes: Uint8Array, isLate = false): void {
     const message = decodeSteps(bytes)
     const { now, number, generation, tried, wanted } = message
-    const here = this.#parts.now()
+    const localNow = this.#parts.now()
     const isLocal = isLate ? this.cleanUps.awaitsAttempt(run) : this.#parts.ownership().ownsTask(run.record)
     if (!isLocal) this.remote.send(run, message, isLate)
     if (isLate) {
@@ -113,10 +113,10 @@ export class StepRecorder {
         this.afterCancel(run, bytes)
       return
     }
-    if (wanted !== undefined) return this.#sendPieces(run, wanted)
+    if (wanted !== undefined) return this.#sendChunks(run, wanted)
     if (tried.length > 0) {
-      const shifted = tried.map(entry => byClock(entry, now, here))
-      return this.#events.tried(run, shifted)
+      const shifted = tried.map(entry => shiftToClock(entry, now, localNow))
+      return this.#events.tryFailed(run, shifted)
     }
     if (run.record.tenure !== undefined && this.#parts.host.diverts(run, { kind: 'steps', bytes })) return
     // An attempt on a partitioned node has restarted the run. Abort this attempt, because the steps that it waits for
@@ -128,16 +128,16 @@ export class StepRecorder {
       return isCounted ? this.#lifecycle.attempts.interrupted(run) : this.#lifecycle.settle(run.record)
     }
     this.#record(run, message, () => this.#lifecycle.writer.writeRun(run))
-    if (number > 0) this.#answer(run, run.handle, number)
+    if (number > 0) this.#acknowledgeOnCommit(run, run.handle, number)
   }
 
   /** Adds steps that finished after the run was cancelled to the run's cleanup task. */
   afterCancel(run: LiveRun, bytes: Uint8Array): void {
     const { now, generation, entries } = decodeSteps(bytes)
-    this.cleanUps.saidLate(
+    this.cleanUps.addLateSteps(
       run,
       generation,
-      entries.map(entry => byClock(entry, now, this.#parts.now())),
+      entries.map(entry => shiftToClock(entry, now, this.#parts.now())),
     )
   }
 
@@ -145,48 +145,48 @@ export class StepRecorder {
    * Records the steps of a strict attempt that runs on another node. The run's state is not rewritten, because its
    * writer identifies that node.
    */
-  reported(run: LiveRun, bytes: Uint8Array): void {
+  recordRemoteSteps(run: LiveRun, bytes: Uint8Array): void {
     const message = decodeSteps(bytes)
     if (message.generation >= (run.steps?.generation ?? 0))
-      this.#record(run, message, () => this.#lifecycle.writer.writeNews(run))
+      this.#record(run, message, () => this.#lifecycle.writer.writeIncoming(run))
   }
 
   /** Adds steps that another node reported for a cancelled run to the cleanup task, which must compensate them too. */
-  reportedLate(cleanUp: LiveRun, bytes: Uint8Array): void {
+  recordLateSteps(cleanUp: LiveRun, bytes: Uint8Array): void {
     const { now, generation, entries } = decodeSteps(bytes)
     this.cleanUps.addSteps(
       cleanUp,
       generation,
-      entries.map(entry => byClock(entry, now, this.#parts.now())),
+      entries.map(entry => shiftToClock(entry, now, this.#parts.now())),
     )
   }
 
   #record(run: LiveRun, { now, generation, entries, children }: StepsMessage, write: () => void): void {
-    const here = this.#parts.now()
+    const localNow = this.#parts.now()
     run.steps ??= new Steps()
     const { steps } = run
     const unwanted: Uint8Array[] = []
     if (generation > steps.generation) {
-      unwanted.push(...this.leavesBehind(run))
+      unwanted.push(...this.restartNoticesOf(run))
       const mayDiverge = this.#parts.store.options.replicated && !run.isFenced
       steps.restart(generation, [], mayDiverge ? entries.find(({ kind }) => kind === 'begin') : undefined)
     }
-    const refusal = children.length === 0 ? undefined : this.#parts.host.followUps.followUpRefusal(children)
+    const rejection = children.length === 0 ? undefined : this.#parts.host.followUps.followUpRefusal(children)
     const added: StepEntry[] = []
-    for (const said of withReceipts(entries, steps)) {
-      const entry = said.kind === 'message' ? said : byClock(said, now, here)
+    for (const received of withReceipts(entries, steps)) {
+      const entry = received.kind === 'message' ? received : shiftToClock(received, now, localNow)
       const { kind, key, state } = entry
-      if (kind === 'all' && state === 'open' && refusal !== undefined) {
-        added.push(this.#refuse(run, entry, refusal))
+      if (kind === 'all' && state === 'open' && rejection !== undefined) {
+        added.push(this.#rejectStep(run, entry, rejection))
         continue
       }
-      if (kind === 'all' && state !== 'open') unwanted.push(...this.#children.cancelsOf(run, key))
-      if (this.#pieces.add(run, steps, entry)) added.push(entry)
+      if (kind === 'all' && state !== 'open') unwanted.push(...this.#children.cancelNoticesOf(run, key))
+      if (this.#chunks.add(run, steps, entry)) added.push(entry)
     }
-    const followUps = refusal === undefined ? [...children, ...unwanted] : unwanted
+    const followUps = rejection === undefined ? [...children, ...unwanted] : unwanted
 
     if (followUps.length === 0) write()
-    else this.#lifecycle.writer.writeWith(run, followUps, write)
+    else this.#lifecycle.writer.writeWithFollowUps(run, followUps, write)
     if (added.some(({ key }) => key === NOTE.hold)) this.held.set(run, noteOf(steps, NOTE.hold))
     this.#events.ended(run, added)
   }
@@ -195,58 +195,61 @@ export class StepRecorder {
    * Returns the notices that cancel the run's children and delete its result chunks before a new generation of steps
    * begins.
    */
-  leavesBehind(run: LiveRun): Uint8Array[] {
-    return [...this.#children.cancelsOf(run), ...this.#pieces.sweepOf(run)]
+  restartNoticesOf(run: LiveRun): Uint8Array[] {
+    return [...this.#children.cancelNoticesOf(run), ...this.#chunks.sweepOf(run)]
   }
 
-  #sendPieces(run: LiveRun, wanted: readonly StepEntry[]): void {
+  #sendChunks(run: LiveRun, wanted: readonly StepEntry[]): void {
     const { handle } = run
     const sent = (this.#fetching.get(run) ?? Promise.resolve())
-      .then(() => this.#pieces.read(run, wanted))
+      .then(() => this.#chunks.read(run, wanted))
       // If the read fails, respond without the bodies. The run is then blocked and fetches them again later.
       .catch(() => wanted)
       .then(fetched => {
         if (run.handle !== handle) return
-        this.#lifecycle.dispatcher.news(run, encodeNews({ committed: 0, entries: [], fetched }))
+        this.#lifecycle.dispatcher.sendStepUpdate(
+          run,
+          encodeStepUpdate({ committed: 0, entries: [], fetched }),
+        )
         this.#parts.requestTurnEnd()
       })
     this.#fetching.set(run, sent)
   }
 
-  #refuse(run: LiveRun, entry: StepEntry, why: CarillonError): StepEntry {
+  #rejectStep(run: LiveRun, entry: StepEntry, why: CarillonError): StepEntry {
     const body = Buffer.from(errorText(wireError(why)))
-    const refused: StepEntry = { ...entry, state: 'failed', order: (run.steps as Steps).nextOrder, body }
-    run.steps?.add(refused)
-    this.#lifecycle.dispatcher.news(run, encodeNews({ committed: 0, entries: [refused] }))
-    return refused
+    const rejected: StepEntry = { ...entry, state: 'failed', order: (run.steps as Steps).nextOrder, body }
+    run.steps?.add(rejected)
+    this.#lifecycle.dispatcher.sendStepUpdate(run, encodeStepUpdate({ committed: 0, entries: [rejected] }))
+    return rejected
   }
 
   /** Notifies the handler that its step messages up to `number` are committed. */
-  committed(run: LiveRun, number: number): void {
-    this.#lifecycle.dispatcher.news(run, encodeNews({ committed: number, entries: [] }))
+  acknowledge(run: LiveRun, number: number): void {
+    this.#lifecycle.dispatcher.sendStepUpdate(run, encodeStepUpdate({ committed: number, entries: [] }))
   }
 
   /** Acknowledges the handler's step message once it is committed, however long that takes. */
-  #answer(run: LiveRun, handle: number, number: number): void {
+  #acknowledgeOnCommit(run: LiveRun, handle: number, number: number): void {
     if (run.record.tenure !== undefined)
       return oncePublished(run.record, () => {
-        if (run.handle === handle) this.committed(run, number)
+        if (run.handle === handle) this.acknowledge(run, number)
       })
     const log = this.#parts.commitLog()
     log.committed(log.position(run.record), error => {
       if (run.handle !== handle || run.record.gone) return
-      if (error === undefined) this.committed(run, number)
+      if (error === undefined) this.acknowledge(run, number)
       else if (error.code !== 'STORE_FAILED')
-        this.#askAgain(() => {
-          if (run.handle === handle && !run.record.gone) this.#answer(run, handle, number)
+        this.#retryLater(() => {
+          if (run.handle === handle && !run.record.gone) this.#acknowledgeOnCommit(run, handle, number)
         })
     })
   }
 
-  #askAgain(ask: () => void): void {
-    const timer = this.#parts.clock.setTimer(AGAIN_MS, () => {
+  #retryLater(retry: () => void): void {
+    const timer = this.#parts.clock.setTimer(RETRY_DELAY_MS, () => {
       this.#timers.delete(timer)
-      ask()
+      retry()
     })
     this.#timers.add(timer)
   }
@@ -261,7 +264,7 @@ export class StepRecorder {
   // --- Suspending and resuming
 
   /** Suspends a run whose handler has released its worker in order to wait. */
-  left(run: LiveRun): void {
+  suspendRun(run: LiveRun): void {
     run.steps ??= new Steps()
     const now = this.#parts.now()
     const { timeoutMs } = run.record.definition.policy
@@ -273,18 +276,18 @@ export class StepRecorder {
     const { runs = [] } = suspend(run, wakeAt)
     this.#lifecycle.writer.writeRun(runs[0] as LiveRun)
     // A run blocked by a replay mismatch emits a wait event only the first time, not at every recheck.
-    if (hold === undefined || now - hold.since < AGAIN_MS) this.#events.waits(run)
+    if (hold === undefined || now - hold.since < RETRY_DELAY_MS) this.#events.suspended(run)
   }
 
   /**
    * Saves the start time and progress of an attempt that is about to be requeued, because it will continue after its
    * stored steps.
    */
-  continues(run: LiveRun): void {
+  saveProgress(run: LiveRun): void {
     const { steps, attempt, startedAt, progress } = run
     if (steps === undefined || steps.version === 0) return
     // A closing client returns its attempts as unstarted, so only the steps show that this one has started.
-    if (steps.enteredAt === 0 && !gotFurther(run)) return
+    if (steps.attemptStartedAt === 0 && !madeProgress(run)) return
     storeStart(steps, attempt, startedAt)
     const note = progressNote(steps, progress)
     if (note !== undefined) steps.add(note)
@@ -299,7 +302,7 @@ export class StepRecorder {
     if (steps !== undefined) steps.timeoutLeftMs = undefined
     if (steps !== undefined && startedAt > 0) {
       if (timeoutMs > 0 && startedAt + timeoutMs <= now) return false
-      steps.enteredAt = startedAt
+      steps.attemptStartedAt = startedAt
       if (timeoutMs > 0) steps.timeoutLeftMs = Math.max(1, Math.ceil(startedAt + timeoutMs - now))
     }
     wakeRun(run)
@@ -312,10 +315,10 @@ export class StepRecorder {
    * Called when an attempt is lost. Counts the attempts in this retry round since the last lost attempt that completed
    * a step.
    */
-  lostInVain(run: LiveRun): number {
+  attemptsWithoutProgress(run: LiveRun): number {
     const { steps, attempt, roundAttempts } = run
     if (steps === undefined) return roundAttempts
-    if (gotFurther(run)) steps.add(noted(steps, NOTE.lost, attempt))
+    if (madeProgress(run)) steps.add(noteEntry(steps, NOTE.lost, attempt))
     return Math.min(roundAttempts, attempt - (noteOf<number>(steps, NOTE.lost) ?? 0))
   }
 
@@ -323,17 +326,17 @@ export class StepRecorder {
    * Requeues a permanently failed run so that it can compensate its steps. Returns false if no compensation is needed.
    * A worker that knew the failure was final has already compensated.
    */
-  undoes(run: LiveRun, error: Uint8Array): boolean {
+  startCompensation(run: LiveRun, error: Uint8Array): boolean {
     const { steps, record } = run
-    if (steps === undefined || steps.isUndone || record.definition.policy.guarantee === 'at-most-once')
+    if (steps === undefined || steps.isCompensating || record.definition.policy.guarantee === 'at-most-once')
       return false
     // Do not compensate after a crash or an incompatible deploy. The completed steps are valid, and the run can resume
     // after a fix.
-    if (isSetAside(run) || Buffer.from(error).includes('"code":"STEPS_CHANGED"')) return false
+    if (isPoison(run) || Buffer.from(error).includes('"code":"STEPS_CHANGED"')) return false
     if (![...steps.values()].some(({ kind, state, undo }) => kind === 'step' && state === 'done' && undo))
       return false
     steps.add({
-      ...STEP_ENTRY,
+      ...STEP_ENTRY_DEFAULTS,
       kind: 'failure',
       key: '',
       state: 'done',
@@ -364,7 +367,7 @@ export class StepRecorder {
     const isFull = isEarly(run) && run.steps.recordBytes + body.length > RECORD_BYTES_MAX
     const lack = isFull
       ? `${run.steps.recordBytes} bytes of messages (the limit is ${RECORD_BYTES_MAX} until the run starts)`
-      : run.steps.lack(1, body.length)
+      : run.steps.exceededLimit(1, body.length)
     if (lack !== undefined)
       throw new CarillonError(
         'TOO_MANY',
@@ -378,8 +381,8 @@ export class StepRecorder {
       this.#lifecycle.writer.writeRun(run)
     }
     const key = `${name}#${number}`
-    this.#give(run, {
-      ...STEP_ENTRY,
+    this.#deliver(run, {
+      ...STEP_ENTRY_DEFAULTS,
       kind: 'message',
       key,
       state: 'open',
@@ -396,9 +399,9 @@ export class StepRecorder {
     const awaits = ({ steps }: LiveRun): boolean => steps?.awaits(name) === true
     const known = open.find(awaits) ?? open.at(-1)
     if (known !== undefined || record.nextAt === NEVER) return known
-    if (awaitedOf(record.definition.schedule) !== undefined) return undefined
+    if (dependencyIdsOf(record.definition.schedule) !== undefined) return undefined
     const at = record.definition.hasExtendedSchedule
-      ? this.#lifecycle.exceptions.earlyAt(record)
+      ? this.#lifecycle.exceptions.earlyRunAt(record)
       : record.nextAt
     const early = new LiveRun(record, at, false)
     early.state = 'waiting'
@@ -411,13 +414,13 @@ export class StepRecorder {
    * Adds an incoming message or child result to the run, and forwards it to a running handler. The entry is journaled
    * with the run's next write.
    */
-  #give(run: LiveRun, entry: StepEntry): void {
+  #deliver(run: LiveRun, entry: StepEntry): void {
     const steps = run.steps as Steps
     if (isEarly(run)) steps.add(entry)
-    else this.#pieces.add(run, steps, entry)
+    else this.#chunks.add(run, steps, entry)
     oncePublished(run.record, () => {
       if (run.place === 'sent')
-        this.#lifecycle.dispatcher.news(run, encodeNews({ committed: 0, entries: [entry] }))
+        this.#lifecycle.dispatcher.sendStepUpdate(run, encodeStepUpdate({ committed: 0, entries: [entry] }))
     })
   }
 
@@ -438,7 +441,7 @@ export class StepRecorder {
     }
   }
 
-  takeOver(record: LiveRecord, messages: readonly StepEntry[]): void {
+  transferMessages(record: LiveRecord, messages: readonly StepEntry[]): void {
     const run = messages.length === 0 ? undefined : this.#receiverOf(record, undefined, '')
     if (run === undefined) return
     run.steps ??= new Steps()
@@ -457,19 +460,19 @@ export class StepRecorder {
     if (record.definition.extras === undefined && steps === undefined) return NOTHING
     this.held.set(run, undefined)
     const cleanUp = state === 'cancelled' ? this.cleanUps.definitionOf(run) : []
-    const isKept = state === 'failed' || state === 'unknown'
-    const sweepAt = this.#parts.now() + (isKept ? this.#deadMs + SWEEP_LATER_MS : 0)
+    const isRetryable = state === 'failed' || state === 'unknown'
+    const sweepAt = this.#parts.now() + (isRetryable ? this.#deadMs + CHUNK_GRACE_MS : 0)
     return [
-      ...this.#children.cancelsOf(run),
-      ...this.#children.endOf(record, run, state, body),
+      ...this.#children.cancelNoticesOf(run),
+      ...this.#children.endNoticesOf(record, run, state, body),
       ...cleanUp,
-      ...this.#pieces.sweepOf(run, sweepAt),
+      ...this.#chunks.sweepOf(run, sweepAt),
     ]
   }
 
   /** Returns the notices that delete a failed task's result chunks when its record is dropped. */
   sweepsOf({ runs }: LiveRecord): Uint8Array[] {
-    return runs.flatMap(run => this.#pieces.sweepOf(run))
+    return runs.flatMap(run => this.#chunks.sweepOf(run))
   }
 }
 

@@ -18,19 +18,19 @@ import { fenceText, START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import { attemptName } from '../../model/wire/worker-protocol.ts'
 import type { Dispatcher, RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
-import { LEFT_MS, type RollCall } from '../dispatch/roll-call.ts'
+import { ATTEMPT_REPORT_TIMEOUT_MS, type AttemptReconciler } from '../dispatch/roll-call.ts'
 import type { Applied } from '../store/fold.ts'
 import type { EngineContext } from './context.ts'
 import type { Lifecycle } from './lifecycle.ts'
-import { goOnRunning, type LiveRecord, type LiveRun } from './live-run.ts'
-import { type RecordCache, startOf } from './record-cache.ts'
+import { continueRunning, type LiveRecord, type LiveRun } from './live-run.ts'
+import { nextAttemptAt, type RecordCache } from './record-cache.ts'
 import type { PossibleStarts } from './recovery.ts'
 import type { AttemptHandover } from './strict/attempt-handover.ts'
 
 export interface TakeoverParts extends EngineContext {
   readonly lifecycle: Lifecycle
   readonly dispatcher: RunDispatcher<LiveRun> & Pick<Dispatcher<LiveRun>, 'resume'>
-  readonly rollCall: Pick<RollCall<DueRun>, 'isEmpty' | 'take' | 'awaits' | 'doubt'>
+  readonly reconciler: Pick<AttemptReconciler<DueRun>, 'isEmpty' | 'take' | 'awaits' | 'requery'>
   /** Returns the runs that this node has dispatched to workers. */
   readonly running: () => LiveRun[]
   readonly recordCache: RecordCache
@@ -55,10 +55,10 @@ export class Takeover {
   /** Attempts that continue here although another node has recorded them as lost or failed. The replicas have to learn that they run. */
   readonly #continued: LiveRun[] = []
   /** Attempts that may still be running on other nodes. */
-  readonly #elsewhere = new Set<LiveRun>()
+  readonly #remoteAttempts = new Set<LiveRun>()
   /** Runs that may have started on a client, although no start was journaled. */
-  readonly #unsure = new Set<LiveRun>()
-  #leftUntil = Number.NEGATIVE_INFINITY
+  readonly #possiblyStarted = new Set<LiveRun>()
+  #awaitDetachedUntil = Number.NEGATIVE_INFINITY
   /** For each range, a record that its presumed owner should already have started. */
   readonly #overdue = new Map<number, LiveRecord>()
 
@@ -68,29 +68,29 @@ export class Takeover {
 
   /** The number of attempts that may be running elsewhere and are being watched. */
   get watched(): number {
-    return this.#elsewhere.size + this.#unsure.size
+    return this.#remoteAttempts.size + this.#possiblyStarted.size
   }
 
   /**
    * Called after the previous engine shut down gracefully. Gives other nodes time to report the attempts that it
    * detached.
    */
-  awaitLeft(): void {
-    this.#leftUntil = this.#parts.clock.monotonic() + LEFT_MS
+  awaitDetachedAttempts(): void {
+    this.#awaitDetachedUntil = this.#parts.clock.monotonic() + ATTEMPT_REPORT_TIMEOUT_MS
   }
 
   /** Called at shutdown. Journals the running attempts, and stops resuming or restarting attempts. */
-  leave(): void {
-    this.#leftUntil = Number.POSITIVE_INFINITY
+  prepareShutdown(): void {
+    this.#awaitDetachedUntil = Number.POSITIVE_INFINITY
     this.#parts.lifecycle.writer.writeRunning(this.#parts.running())
   }
 
   /** Queries the clients again after a membership change, because they may hold a failed engine's attempts. */
   viewChanged(): void {
-    this.#parts.rollCall.doubt()
+    this.#parts.reconciler.requery()
   }
 
-  nameOf(run: LiveRun, attempt = run.attempt): string {
+  attemptNameOf(run: LiveRun, attempt = run.attempt): string {
     const { id, life, definition } = run.record
     const former = definition.extras?.cleansUp
     const fence = run.isFenced ? fenceText(run.fence, this.#parts.store.identity.meta.boot) : undefined
@@ -104,25 +104,25 @@ export class Takeover {
   /**
    * Resumes the attempt if a worker has reported it. Returns true if it was resumed or a client may still report it.
    */
-  #wasLeft(run: LiveRun, attempt: number): boolean {
-    const { rollCall, dispatcher, lifecycle, ownership } = this.#parts
-    if (rollCall.isEmpty) return false
-    const isAwaited = rollCall.awaits(run.name)
-    const isEnding = this.#leftUntil === Number.POSITIVE_INFINITY
+  #resumeOrAwait(run: LiveRun, attempt: number): boolean {
+    const { reconciler, dispatcher, lifecycle, ownership } = this.#parts
+    if (reconciler.isEmpty) return false
+    const isAwaited = reconciler.awaits(run.name)
+    const isEnding = this.#awaitDetachedUntil === Number.POSITIVE_INFINITY
     if (isEnding || run.place !== 'idle' || !ownership().ownsTask(run.record)) return isAwaited
-    const offer = rollCall.take(this.nameOf(run, attempt), !isAwaited)
-    if (offer === undefined || !offer.via.credits.has(run.name)) return isAwaited
+    const reported = reconciler.take(this.attemptNameOf(run, attempt), !isAwaited)
+    if (reported === undefined || !reported.via.credits.has(run.name)) return isAwaited
     lifecycle.attempts.resume(run)
-    return dispatcher.resume(run, offer)
+    return dispatcher.resume(run, reported)
   }
 
   /** Returns true if a run that is about to be offered has started on a client, or may have. */
   mayHaveBegun(run: LiveRun): boolean {
-    const { rollCall, possibleStarts } = this.#parts
+    const { reconciler, possibleStarts } = this.#parts
     // A strict run cannot start unnoticed, because its claim is committed first.
-    if (rollCall.isEmpty || run.isFenced || !possibleStarts.isRecent(run)) return false
-    const mayHave = this.#wasLeft(run, run.attempt + 1)
-    if (mayHave && run.state === 'queued') this.#unsure.add(run)
+    if (reconciler.isEmpty || run.isFenced || !possibleStarts.isRecent(run)) return false
+    const mayHave = this.#resumeOrAwait(run, run.attempt + 1)
+    if (mayHave && run.state === 'queued') this.#possiblyStarted.add(run)
     return mayHave
   }
 
@@ -142,8 +142,9 @@ export class Takeover {
           if (run.state === 'running' && run.actor === store.actorOf(record)) unused.push(run)
         }
         // A queued run with a lost attempt must also be written, because the journal still shows it as running.
-        const isSaid = run.n > 0 && run.attempt === 0
-        if (!isSaid && run.place === 'idle' && run.state === 'queued' && record.isOpen(run)) opened.push(run)
+        const isJournaled = run.n > 0 && run.attempt === 0
+        if (!isJournaled && run.place === 'idle' && run.state === 'queued' && record.isOpen(run))
+          opened.push(run)
       }
       lifecycle.writer.writeRunning(running)
       // Revert starts whose handler was never invoked, or the next owner would count them as lost attempts.
@@ -174,7 +175,7 @@ export class Takeover {
       this.#overdue.delete(range)
       possibleStarts.acquired(range)
     }
-    lifecycle.attempts.heldOutcomes.settle()
+    lifecycle.attempts.heldOutcomes.releaseResolved()
     for (const run of this.#continued.splice(0))
       if (run.place === 'sent' && !run.isFenced && !run.record.gone) lifecycle.writer.writeRun(run)
     const changed = this.#changed
@@ -209,9 +210,9 @@ export class Takeover {
       else if (run.place === 'sent' && run.state !== 'running') {
         // Another node has reported the end of a concurrent attempt. The local attempt continues without using up a
         // retry, and its next write counts as the later change.
-        goOnRunning(run)
+        continueRunning(run)
         this.#continued.push(run)
-      } else if (run.place === 'sent' && lifecycle.attempts.isBegunElsewhere(run)) {
+      } else if (run.place === 'sent' && lifecycle.attempts.isRestartedElsewhere(run)) {
         // Another node considered the local attempt lost and started a newer one. This node must not journal that start
         // as its own.
         run.journaledAttempts = run.attempt
@@ -264,23 +265,23 @@ export class Takeover {
    */
   mayRunElsewhere(run: LiveRun): boolean {
     const mayRun = this.#isElsewhere(run)
-    if (mayRun) this.#elsewhere.add(run)
+    if (mayRun) this.#remoteAttempts.add(run)
     return mayRun
   }
 
   #isElsewhere(run: LiveRun): boolean {
-    const { ownership, clock, rollCall } = this.#parts
+    const { ownership, clock, reconciler } = this.#parts
     if (run.isFenced && this.#parts.handover()?.isAlive(run) === true) return true
     const mayLive = ownership().mayRunElsewhere(run.record.range, run.actor)
-    if (mayLive && (rollCall.isEmpty || !this.#isOfThisStore(run))) return true
-    return this.#wasLeft(run, run.attempt) || mayLive || clock.monotonic() < this.#leftUntil
+    if (mayLive && (reconciler.isEmpty || !this.#wasStartedByThisMember(run))) return true
+    return this.#resumeOrAwait(run, run.attempt) || mayLive || clock.monotonic() < this.#awaitDetachedUntil
   }
 
   /**
    * Returns true if an earlier incarnation of this member started the run. That process is dead, even if no membership
    * view showed it.
    */
-  #isOfThisStore({ actor }: LiveRun): boolean {
+  #wasStartedByThisMember({ actor }: LiveRun): boolean {
     const { actors, startIds, meta } = this.#parts.store.identity
     const start = actor < 0 ? undefined : `/${startIds.nameOf(actor).slice(0, 2 * START_PREFIX_BYTES)}`
     return (
@@ -292,20 +293,20 @@ export class Takeover {
   /** Restarts the watched attempts whose nodes or clients are gone. */
   restartLost(): void {
     const { store, lifecycle, ownership } = this.#parts
-    for (const run of [...this.#elsewhere]) {
+    for (const run of [...this.#remoteAttempts]) {
       const { record, place, state } = run
       // A record that was evicted and reloaded is a different object.
       const isHere = store.recordIn(record.range, record.id) === record && !record.gone
       const isOver = !isHere || place !== 'idle' || state !== 'running' || !record.isOpen(run)
       if (!isOver && this.#isElsewhere(run)) continue
-      this.#elsewhere.delete(run)
+      this.#remoteAttempts.delete(run)
       if (isOver || !ownership().ownsTask(record)) continue
       lifecycle.attempts.lostWithNode(run)
       lifecycle.settle(record)
     }
-    if (this.#unsure.size === 0) return
-    const unsure = [...this.#unsure]
-    this.#unsure.clear()
+    if (this.#possiblyStarted.size === 0) return
+    const unsure = [...this.#possiblyStarted]
+    this.#possiblyStarted.clear()
     for (const { record } of unsure)
       if (store.recordIn(record.range, record.id) === record && ownership().ownsTask(record))
         lifecycle.settle(record)
@@ -314,16 +315,16 @@ export class Takeover {
   /** Handles a record that another node owns, and tracks it as overdue if it should have started. */
   notOwned(record: LiveRecord): void {
     const { recordCache, now, events } = this.#parts
-    if (startOf(record) > now()) return recordCache.rearm(record)
+    if (nextAttemptAt(record) > now()) return recordCache.rearm(record)
     this.#overdue.set(record.range, record)
     const { id, definition } = record
     // A backfill is late by design.
     if (definition.policy.backfill === undefined)
-      events.troubles?.overdue(
+      events.failureReader?.overdue(
         { id, handler: definition.name, recurring: definition.recurring },
-        startOf(record),
+        nextAttemptAt(record),
       )
-    recordCache.lookAgain(record)
+    recordCache.scheduleOverdueCheck(record)
   }
 
   /** Returns the ID of a task in the range that appears to be overdue by at least `beforeMs`. */
@@ -332,7 +333,7 @@ export class Takeover {
     if (record === undefined) return undefined
     // An evicted record is stale, so its task may have started since.
     const isHere = !record.gone && this.#parts.store.recordIn(range, record.id) === record
-    if (isHere && startOf(record) <= this.#parts.now() - beforeMs) return record.id
+    if (isHere && nextAttemptAt(record) <= this.#parts.now() - beforeMs) return record.id
     this.#overdue.delete(range)
     return undefined
   }
@@ -342,7 +343,8 @@ export class Takeover {
     const { running, lifecycle } = this.#parts
     if (this.#parts.store.mesh.drafts.hasFailures) return true
     return (
-      lifecycle.attempts.heldOutcomes.hasSome(range) || running().some(({ record }) => record.range === range)
+      lifecycle.attempts.heldOutcomes.hasInRange(range) ||
+      running().some(({ record }) => record.range === range)
     )
   }
 }

@@ -3,30 +3,37 @@
  * and results only here.
  */
 
-import { backfilledOf, runIdOf } from '../../model/task/ids.ts'
+import { backfillSourceOf, runIdOf } from '../../model/task/ids.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd, type TaskState } from '../../model/task/states.ts'
 import { storedProgress } from '../../model/task/steps/continuation.ts'
 import {
+  awaitedChildrenOf,
   durationOf,
-  isSetAside,
-  isShown,
+  isAbandonedEntry,
+  isVisibleStep,
   type StepEntry,
-  shownState,
   sizeOfGroup,
-  wantedOf,
+  visibleStateOf,
 } from '../../model/task/steps/entries.ts'
-import { shownName } from '../../model/task/steps/keys.ts'
-import { droppedNote, type Hold, holdInLook, holdOf, holdText, noteOf } from '../../model/task/steps/notes.ts'
-import { bytesOfBody, isInPieces } from '../../model/task/steps/pieces.ts'
+import { stepDisplayName } from '../../model/task/steps/keys.ts'
+import {
+  droppedNote,
+  type Hold,
+  holdBeingRechecked,
+  holdOf,
+  holdText,
+  noteOf,
+} from '../../model/task/steps/notes.ts'
+import { bytesOfBody, isChunked } from '../../model/task/steps/pieces.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { HoldView, RunView, StepView, TaskView } from '../../model/task/views.ts'
 import { isWhen } from '../../model/task/when.ts'
 import type { RunNotes } from '../store/history/attempt-notes.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
 import { taskStateOf } from '../store/history/ended-runs.ts'
-import type { PastRun } from '../store/history/past-run.ts'
+import type { HistoryRun } from '../store/history/past-run.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 
 export function stateOf(record: TaskRecord): TaskState {
@@ -57,10 +64,10 @@ export function taskView(record: LiveRecord, self: string | undefined): TaskView
     payload: payloadOf(record),
     ...(definition.keyTtlMs > 0 ? { keyTtlMs: definition.keyTtlMs } : {}),
     createdAt: definition.madeAt,
-    nextAt: isWhen(schedule) ? null : finite(record.nextAt),
-    lastAt: finite(record.lastAt),
+    nextAt: isWhen(schedule) ? null : finiteOrNull(record.nextAt),
+    lastAt: finiteOrNull(record.lastAt),
     occurrences: record.fired,
-    open: record.runs.filter(run => !isRunEnd(run.state)).map(run => openView(record, run, self)),
+    open: record.runs.filter(run => !isRunEnd(run.state)).map(run => openRunView(record, run, self)),
     ...(definition.origin === undefined ? {} : { origin: definition.origin }),
   }
 }
@@ -70,12 +77,12 @@ function payloadOf({ definition, runs }: LiveRecord): unknown {
   const last = runs.at(-1)
   // A run from an earlier definition stores that definition's payload, which is not the task's current one.
   const later = definition.recurring || last?.version !== undefined ? undefined : last?.steps?.payload
-  if (later !== undefined) return parsed(later)
-  return definition.hasPayload ? parsed(definition.payload) : undefined
+  if (later !== undefined) return parseStoredJson(later)
+  return definition.hasPayload ? parseStoredJson(definition.payload) : undefined
 }
 
 /** Returns the view of an unfinished run, including the node and worker that execute it. */
-export function openView(record: LiveRecord, run: LiveRun, self: string | undefined): RunView {
+export function openRunView(record: LiveRecord, run: LiveRun, self: string | undefined): RunView {
   const view = runView(record, run, runIdOf(record.id, record.life, record.firstLife, run.instant))
   if (run.state !== 'running' || run.by === undefined) return view
   const node = run.by.node || self
@@ -98,10 +105,10 @@ export function endedTaskView(ended: EndedRun): TaskView {
     schedule: definition?.schedule ?? { kind: 'at', at: run.instant },
     policy: definition?.policy ?? DEFAULT_POLICY,
     ...(definition?.tenant === undefined ? {} : { tenant: definition.tenant }),
-    payload: definition?.hasPayload === true ? parsed(definition.payload) : undefined,
+    payload: definition?.hasPayload === true ? parseStoredJson(definition.payload) : undefined,
     createdAt: definition?.madeAt ?? ended.life,
     nextAt: null,
-    lastAt: finite(task?.lastAt ?? run.instant),
+    lastAt: finiteOrNull(task?.lastAt ?? run.instant),
     occurrences: task?.fired ?? 1,
     open: [],
   }
@@ -110,21 +117,21 @@ export function endedTaskView(ended: EndedRun): TaskView {
 export function runView(record: LiveRecord, run: LiveRun, id: string): RunView {
   const view = viewOf(record.id, record.definition.name, id, run)
   const progress = run.progress ?? (isRunEnd(run.state) ? undefined : storedProgress(run.steps))
-  return progress === undefined ? view : { ...view, progress: parsed(Buffer.from(progress)) }
+  return progress === undefined ? view : { ...view, progress: parseStoredJson(Buffer.from(progress)) }
 }
 
-export function endedView(ended: EndedRun): RunView {
+export function endedRunView(ended: EndedRun): RunView {
   const { taskId, life, firstLife, run } = ended
   return viewOf(taskId, ended.name, runIdOf(taskId, life, firstLife, run.instant), run)
 }
 
 /** Returns the view of a run from the history, including its node, worker and lateness. */
-export function pastView(
-  { ended }: PastRun,
+export function historyRunView(
+  { ended }: HistoryRun,
   notes: RunNotes | undefined,
   owner: string | undefined,
 ): RunView {
-  const view = endedView(ended)
+  const view = endedRunView(ended)
   const ran = notes?.attempts.findLast(({ node }) => node !== '')
   const node = ran?.node ?? owner
   const first = notes?.attempts.find(({ startedAt }) => startedAt > 0)
@@ -142,9 +149,9 @@ export function pastView(
 
 function viewOf(task: string, name: string, id: string, run: Run): RunView {
   const ended = isRunEnd(run.state)
-  const hold = holdOf(run) ?? holdInLook(run)
-  const backfillOf = backfilledOf(task)
-  const body = run.body.length === 0 ? undefined : parsed(run.body)
+  const hold = holdOf(run) ?? holdBeingRechecked(run)
+  const backfillOf = backfillSourceOf(task)
+  const body = run.body.length === 0 ? undefined : parseStoredJson(run.body)
   return {
     id,
     task,
@@ -157,7 +164,7 @@ function viewOf(task: string, name: string, id: string, run: Run): RunView {
     startedAt: run.startedAt === 0 ? null : run.startedAt,
     endedAt: ended ? run.endedAt : null,
     retryAt: run.state === 'retrying' ? run.retryAt : null,
-    ...(run.state === 'waiting' ? { wakeAt: finite(run.retryAt) } : {}),
+    ...(run.state === 'waiting' ? { wakeAt: finiteOrNull(run.retryAt) } : {}),
     ...(run.steps === undefined || run.steps.isOnlyRetryNote
       ? {}
       : { steps: stepViews(run.steps, ended, hold) }),
@@ -177,9 +184,9 @@ function holdView({ by: _, isDoubtful, ...hold }: Hold): HoldView {
 function stepViews(steps: Steps, hasEnded: boolean, hold: Hold | undefined): StepView[] {
   const isUnasked = (entry: StepEntry): boolean =>
     noteOf(steps, droppedNote(entry)) === true ||
-    (entry.kind !== 'sleep' && hold?.left.includes(shownName(entry)) === true)
+    (entry.kind !== 'sleep' && hold?.left.includes(stepDisplayName(entry)) === true)
   return [...steps.values()]
-    .filter(entry => isShown(entry) && !isSetAside(entry))
+    .filter(entry => isVisibleStep(entry) && !isAbandonedEntry(entry))
     .sort((a, b) => (a.order || NEVER) - (b.order || NEVER))
     .map(entry => ({ ...stepView(entry, steps, hasEnded), ...(isUnasked(entry) ? { unasked: true } : {}) }))
 }
@@ -188,17 +195,17 @@ function stepView(entry: StepEntry, steps: Steps, hasEnded: boolean): StepView {
   const { kind, at, body } = entry
   const isOpen = entry.state === 'open'
   const [ms, tries] = isOpen ? [0, entry.tries - entry.ms] : [durationOf(entry), entry.tries]
-  const state = shownState(entry, hasEnded)
+  const state = visibleStateOf(entry, hasEnded)
   const isWaiting = state === 'waiting'
-  const value = body.length === 0 || kind === 'all' || isInPieces(entry) ? undefined : parsed(body)
+  const value = body.length === 0 || kind === 'all' || isChunked(entry) ? undefined : parseStoredJson(body)
   return {
-    name: shownName(entry),
+    name: stepDisplayName(entry),
     kind: kind as StepView['kind'],
     state,
     endedAt: isOpen ? null : at,
-    ...(isWaiting ? { until: finite(at) } : {}),
+    ...(isWaiting ? { until: finiteOrNull(at) } : {}),
     ...(isWaiting && kind === 'all' ? { tasks: childrenView(entry, steps) } : {}),
-    ...(isInPieces(entry) ? { bytes: bytesOfBody(entry) } : {}),
+    ...(isChunked(entry) ? { bytes: bytesOfBody(entry) } : {}),
     ...(ms > 0 ? { ms } : {}),
     ...(tries > 1 ? { attempt: tries } : {}),
     ...(value === undefined
@@ -212,7 +219,7 @@ function stepView(entry: StepEntry, steps: Steps, hasEnded: boolean): StepView {
 const CHILDREN_SHOWN_MAX = 10
 
 function childrenView(entry: StepEntry, steps: Steps): StepView['tasks'] & object {
-  const wanted = wantedOf(entry)
+  const wanted = awaitedChildrenOf(entry)
   const { prefix } = wanted
   const count = sizeOfGroup(wanted)
   const open: string[] = []
@@ -221,12 +228,12 @@ function childrenView(entry: StepEntry, steps: Steps): StepView['tasks'] & objec
   return { count, ...steps.childrenOf(entry.key), open }
 }
 
-function finite(instant: number): number | null {
+function finiteOrNull(instant: number): number | null {
   return Number.isFinite(instant) ? instant : null
 }
 
 /** Parses stored JSON. Corrupt JSON yields an `Unreadable` placeholder instead of an exception. */
-function parsed(bytes: Uint8Array): unknown {
+function parseStoredJson(bytes: Uint8Array): unknown {
   const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString()
   try {
     return JSON.parse(text)

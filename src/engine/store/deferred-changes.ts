@@ -9,19 +9,19 @@
  * A task that finishes without a record still leaves its request (for deduplication), its result and its generation.
  */
 
-import { ByteReader, readable } from '../../lib/bytes.ts'
+import { ByteReader, tryDecode } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
 import { LazyIndex, RecentMap } from '../../lib/fast-maps.ts'
-import { changeIdOf, definesTask, mayEndTask, readChange, readHead } from '../../model/task/change.ts'
+import { changeIdOf, definesTask, mayEndTask, readChange, readChangeHeader } from '../../model/task/change.ts'
 import { isStagedId } from '../../model/task/staged.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { ActorCodec } from '../../model/task/versions.ts'
 import { type ChangeBatch, changesOf } from '../../protocols/replication/change-batch.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
-import type { History } from './history/ended-runs.ts'
+import type { RecentResults } from './history/ended-runs.ts'
 
 /** A batch of encoded changes that has not been applied yet. */
-interface Deferred extends Pick<ChangeBatch, 'actor' | 'n' | 'count' | 'bytes'> {
+interface DeferredBatch extends Pick<ChangeBatch, 'actor' | 'n' | 'count' | 'bytes'> {
   /** The journal segment that contains the batch. */
   readonly segment: number
   /** The arrival time, in monotonic ms. */
@@ -33,46 +33,46 @@ export class DeferredTask {
   readonly id: string
   readonly range: number
   /** True if the task has other changes or may get more. */
-  goesOn: boolean
-  madeIn: Deferred | undefined
-  madeAt = 0
-  madeN = 0
-  endedIn: Deferred | undefined
-  endedAt = 0
+  needsRecord: boolean
+  creationBatch: DeferredBatch | undefined
+  creationOffset = 0
+  creationN = 0
+  endBatch: DeferredBatch | undefined
+  endOffset = 0
 
-  constructor(id: string, range: number, goesOn: boolean) {
+  constructor(id: string, range: number, needsRecord: boolean) {
     this.id = id
     this.range = range
-    this.goesOn = goesOn
+    this.needsRecord = needsRecord
   }
 
   /** True if the task was created and finished entirely within the deferred changes. */
   get isFinished(): boolean {
-    return this.endedIn !== undefined && !this.goesOn
+    return this.endBatch !== undefined && !this.needsRecord
   }
 
-  made(): ByteReader {
-    return changeAt(this.madeIn as Deferred, this.madeAt)
+  readCreation(): ByteReader {
+    return changeAt(this.creationBatch as DeferredBatch, this.creationOffset)
   }
 
-  ended(): ByteReader {
-    return changeAt(this.endedIn as Deferred, this.endedAt)
+  readEnd(): ByteReader {
+    return changeAt(this.endBatch as DeferredBatch, this.endOffset)
   }
 }
 
-function changeAt({ bytes }: Deferred, at: number): ByteReader {
+function changeAt({ bytes }: DeferredBatch, at: number): ByteReader {
   const reader = new ByteReader(bytes, at)
   const length = reader.varuint()
   return new ByteReader(bytes, reader.position, reader.position + length)
 }
 
 export class DeferredChanges {
-  readonly #ranges = new Map<number, Deferred[]>()
+  readonly #ranges = new Map<number, DeferredBatch[]>()
   /** Caches the last result of `ids`. */
   #ids:
     | {
         readonly range: number
-        readonly of: readonly Deferred[]
+        readonly of: readonly DeferredBatch[]
         readonly count: number
         readonly ids: ReadonlySet<string>
       }
@@ -83,11 +83,11 @@ export class DeferredChanges {
     return this.#ranges.has(range)
   }
 
-  of(range: number): readonly Deferred[] {
+  of(range: number): readonly DeferredBatch[] {
     return this.#ranges.get(range) ?? NOTHING
   }
 
-  add(range: number, deferred: Deferred): void {
+  add(range: number, deferred: DeferredBatch): void {
     this.bytes += deferred.bytes.length
     const all = this.#ranges.get(range)
     if (all === undefined) this.#ranges.set(range, [deferred])
@@ -104,13 +104,13 @@ export class DeferredChanges {
   }
 
   /** Removes and returns the range's oldest `count` batches. */
-  take(range: number, count: number): readonly Deferred[] {
+  take(range: number, count: number): readonly DeferredBatch[] {
     const all = this.of(range)
     this.#set(range, all.slice(count))
     return all.slice(0, count)
   }
 
-  #set(range: number, left: Deferred[]): void {
+  #set(range: number, left: DeferredBatch[]): void {
     for (const { bytes } of this.of(range)) this.bytes -= bytes.length
     for (const { bytes } of left) this.bytes += bytes.length
     if (left.length === 0) this.#ranges.delete(range)
@@ -118,7 +118,7 @@ export class DeferredChanges {
   }
 
   /** Returns when the range's `count`th deferred change arrived (monotonic ms), or Infinity if it has fewer. */
-  cameAt(range: number, count: number): number {
+  arrivalTimeOf(range: number, count: number): number {
     let sum = 0
     for (const each of this.of(range)) {
       sum += each.count
@@ -128,7 +128,7 @@ export class DeferredChanges {
   }
 
   /** Returns the ranges with a change that arrived by `before` or was journaled up to `segment`. */
-  old(before: number, segment: number): number[] {
+  overdueRanges(before: number, segment: number): number[] {
     const ranges: number[] = []
     for (const [range, [first]] of this.#ranges)
       if (first !== undefined && (first.at <= before || first.segment <= segment)) ranges.push(range)
@@ -157,11 +157,11 @@ export class DeferredChanges {
     if (all.every(({ actor }) => actor === all[0]?.actor)) return
     const items = new Map<string, DeferredTask>()
     const other = new DeferredTask('', range, true)
-    const itemOf = (deferred: Deferred, bytes: Uint8Array): DeferredTask => {
+    const itemOf = (deferred: DeferredBatch, bytes: Uint8Array): DeferredTask => {
       const id = changeIdOf(new ByteReader(bytes))
       if (definesTask(bytes) && isStagedId(id)) items.set(id, new DeferredTask(id, range, !isNew(id)))
       const item = items.get(id) ?? other
-      if (mayEndTask(bytes[0] ?? 0)) item.endedIn = deferred
+      if (mayEndTask(bytes[0] ?? 0)) item.endBatch = deferred
       return item
     }
     const found = all.map(each =>
@@ -170,7 +170,7 @@ export class DeferredChanges {
     if (items.size > 0)
       this.#set(
         range,
-        all.flatMap((each, i) => leftOf(each, found[i] as DeferredTask[])),
+        all.flatMap((each, i) => withoutFinished(each, found[i] as DeferredTask[])),
       )
   }
 
@@ -181,24 +181,26 @@ export class DeferredChanges {
     isNew: (id: string) => boolean,
   ): DeferredTask[] {
     const all = this.of(range)
-    const upTo = stable.cleanOf(writer)
+    const upTo = stable.contiguousOf(writer)
     if (!all.some(each => each.actor === writer && hasEnd(each, upTo))) return []
     const tasks = new DeferredTasks(range, isNew)
-    const told = all.map(each => (each.actor === writer ? tasks.add(each, upTo) : tasks.addOther(each)))
+    const changeTasks = all.map(each =>
+      each.actor === writer ? tasks.add(each, upTo) : tasks.addOtherWriter(each),
+    )
     const finished = tasks.all.filter(task => task.isFinished)
     if (finished.length > 0)
       this.#set(
         range,
-        all.flatMap((each, i) => leftOf(each, told[i] as DeferredTask[])),
+        all.flatMap((each, i) => withoutFinished(each, changeTasks[i] as DeferredTask[])),
       )
     return finished
   }
 }
 
 /** Returns the task IDs in a batch, skipping unreadable changes. */
-export function idsOf(deferred: Deferred): string[] {
+export function idsOf(deferred: DeferredBatch): string[] {
   const ids = Array.from(changesOf(deferred), ({ bytes }) =>
-    readable(() => changeIdOf(new ByteReader(bytes))),
+    tryDecode(() => changeIdOf(new ByteReader(bytes))),
   )
   return ids.filter(id => id !== undefined)
 }
@@ -207,7 +209,7 @@ export function idsOf(deferred: Deferred): string[] {
  * Cheaply checks whether a change up to `upTo` may end a task. Creations often become stable first, and this avoids
  * decoding their IDs twice.
  */
-function hasEnd({ n, bytes }: Deferred, upTo: number): boolean {
+function hasEnd({ n, bytes }: DeferredBatch, upTo: number): boolean {
   const reader = new ByteReader(bytes)
   for (let at = n; reader.remaining > 0 && at <= upTo; at++) {
     const length = reader.varuint()
@@ -238,8 +240,8 @@ class DeferredTasks {
   }
 
   /** Adds the writer's changes up to number `upTo`, which all replicas have. Returns the task of each change. */
-  add(deferred: Deferred, upTo: number): DeferredTask[] {
-    const told: DeferredTask[] = []
+  add(deferred: DeferredBatch, upTo: number): DeferredTask[] {
+    const changeTasks: DeferredTask[] = []
     const reader = new ByteReader(deferred.bytes)
     for (let n = deferred.n; reader.remaining > 0 && n <= upTo; n++) {
       const at = reader.position
@@ -247,36 +249,37 @@ class DeferredTasks {
       const likely = this.all.at(
         mayEndTask(deferred.bytes[reader.position] ?? 0) ? this.#nextToEnd : this.#nextToStart,
       )
-      const { id, kind } = readHead(reader, likely?.id ?? '')
+      const { id, kind } = readChangeHeader(reader, likely?.id ?? '')
       reader.position = end
-      const task = kind !== 'made' && id === likely?.id ? likely : this.#of(id)
-      told.push(task)
+      const task = kind !== 'made' && id === likely?.id ? likely : this.#getOrCreate(id)
+      changeTasks.push(task)
       if (kind === 'started' && task === likely) this.#nextToStart++
-      if (kind === 'other' || (kind === 'made') === (task.madeIn !== undefined)) task.goesOn = true
+      if (kind === 'other' || (kind === 'made') === (task.creationBatch !== undefined))
+        task.needsRecord = true
       else if (kind === 'made') {
-        task.madeIn = deferred
-        task.madeAt = at
-        task.madeN = n
+        task.creationBatch = deferred
+        task.creationOffset = at
+        task.creationN = n
       } else if (kind === 'ended') {
-        task.endedIn = deferred
-        task.endedAt = at
-        while (this.all.at(this.#nextToEnd)?.endedIn !== undefined) this.#nextToEnd++
+        task.endBatch = deferred
+        task.endOffset = at
+        while (this.all.at(this.#nextToEnd)?.endBatch !== undefined) this.#nextToEnd++
       }
     }
-    return told
+    return changeTasks
   }
 
   /** Marks the tasks that another writer has changed as needing a record. */
-  addOther(deferred: Deferred): DeferredTask[] {
+  addOtherWriter(deferred: DeferredBatch): DeferredTask[] {
     for (const { bytes } of changesOf(deferred)) {
       const id = changeIdOf(new ByteReader(bytes))
       // A staged id sorts above all generated ones, and would force the list to be indexed.
-      if (!isStagedId(id)) this.#of(id).goesOn = true
+      if (!isStagedId(id)) this.#getOrCreate(id).needsRecord = true
     }
     return []
   }
 
-  #of(id: string): DeferredTask {
+  #getOrCreate(id: string): DeferredTask {
     let task = this.#byId.get(id)
     if (task === undefined) {
       task = new DeferredTask(id, this.#range, !this.#isNew(id))
@@ -291,20 +294,20 @@ class DeferredTasks {
  * Removes the changes of finished tasks from a batch, and returns the remaining contiguous slices. `changeTasks` has
  * the task of each leading change.
  */
-function leftOf(deferred: Deferred, told: readonly DeferredTask[]): Deferred[] {
+function withoutFinished(deferred: DeferredBatch, changeTasks: readonly DeferredTask[]): DeferredBatch[] {
   const { actor, n, count, bytes, segment, at } = deferred
-  if (told.length === count && told.every(task => task.isFinished)) return []
-  const left: Deferred[] = []
+  if (changeTasks.length === count && changeTasks.every(task => task.isFinished)) return []
+  const left: DeferredBatch[] = []
   let [from, fromN] = [0, n]
   const add = (end: number, endN: number): void => {
     if (endN > fromN)
       left.push({ actor, n: fromN, count: endN - fromN, bytes: bytes.subarray(from, end), segment, at })
   }
   const reader = new ByteReader(bytes)
-  for (let i = 0; i < told.length; i++) {
+  for (let i = 0; i < changeTasks.length; i++) {
     const start = reader.position
     reader.skip(reader.varuint())
-    if (!(told[i] as DeferredTask).isFinished) continue
+    if (!(changeTasks[i] as DeferredTask).isFinished) continue
     add(start, n + i)
     from = reader.position
     fromN = n + i + 1
@@ -316,7 +319,7 @@ function leftOf(deferred: Deferred, told: readonly DeferredTask[]): Deferred[] {
 
 /** Larger batches are not searched for staged records, which mostly travel alone. */
 const STAGED_BATCH_MAX = 8
-const NOTHING: readonly Deferred[] = Object.freeze([])
+const NOTHING: readonly DeferredBatch[] = Object.freeze([])
 
 // --- The results of tasks that finished without a record. Most results of a busy handler are evicted before anyone
 // reads them. They therefore stay encoded, and the survivors are decoded on demand or periodically.
@@ -326,19 +329,19 @@ const NO_INSTANTS: readonly number[] = Object.freeze([])
 const WAITING_MAX = 20_000
 
 export class FinishedRuns {
-  readonly #history: History
+  readonly #history: RecentResults
   readonly #actors: ActorCodec
-  readonly #keptMax: number
+  readonly #retainedMax: number
   /** The undecoded tasks of each handler, oldest first. */
   readonly #waiting = new RecentMap<string, Deque<DeferredTask>>()
   #count = 0
   readonly #ranges = new Set<number>()
 
   /** `retainedMax` is the number of results retained per handler. */
-  constructor(history: History, actors: ActorCodec, keptMax: number) {
+  constructor(history: RecentResults, actors: ActorCodec, retainedMax: number) {
     this.#history = history
     this.#actors = actors
-    this.#keptMax = keptMax
+    this.#retainedMax = retainedMax
   }
 
   has(range: number): boolean {
@@ -356,8 +359,8 @@ export class FinishedRuns {
     this.#ranges.add(task.range)
     // Evict immediately. An entry that waited for the next sweep would be promoted to the old generation, which costs
     // more than building its record.
-    const replaced = waiting.length > this.#keptMax ? waiting.shift() : undefined
-    if (replaced !== undefined) this.#history.past?.addCount(replaced.range, name, now)
+    const replaced = waiting.length > this.#retainedMax ? waiting.shift() : undefined
+    if (replaced !== undefined) this.#history.runHistory?.addCount(replaced.range, name, now)
     else if (++this.#count >= WAITING_MAX) this.addToHistory()
   }
 
@@ -371,15 +374,15 @@ export class FinishedRuns {
     for (const [name, waiting] of all) {
       while (waiting.length > 0) {
         // Unreadable runs of finished tasks are left out.
-        readable(() => this.#keep(waiting.shift() as DeferredTask, name))
+        tryDecode(() => this.#decodeAndAdd(waiting.shift() as DeferredTask, name))
       }
     }
   }
 
-  #keep(finished: DeferredTask, name: string): void {
+  #decodeAndAdd(finished: DeferredTask, name: string): void {
     const { range } = finished
-    const { id, life, firstLife, definition } = readChange(finished.made(), this.#actors)
-    for (const run of readChange(finished.ended(), this.#actors).runs) {
+    const { id, life, firstLife, definition } = readChange(finished.readCreation(), this.#actors)
+    for (const run of readChange(finished.readEnd(), this.#actors).runs) {
       if (!isRunEnd(run.state)) continue
       run.body = run.body.slice()
       const task = definition && { definition, fired: 1, lastAt: run.instant, earlier: NO_INSTANTS }

@@ -15,7 +15,7 @@ import { type ChangeWriter, type Update, writeCreated, writeUpdate } from '../..
 import type { Definition } from '../../model/task/definition.ts'
 import { requestNumberOf } from '../../model/task/derived-ids.ts'
 import { isStrict, type Policy } from '../../model/task/policy.ts'
-import type { Fate, Run, TaskRecord, Tenure } from '../../model/task/record.ts'
+import type { ProposalOutcome, Run, TaskRecord, Tenure } from '../../model/task/record.ts'
 import type { Actors } from '../../model/task/versions.ts'
 import type { Memtable } from './memtable.ts'
 import { decodeSnapshot, encodeSnapshot } from './record-codec.ts'
@@ -29,7 +29,7 @@ export interface Subject {
 }
 
 interface Waiter {
-  readonly done: (fate: Fate) => void
+  readonly done: (fate: ProposalOutcome) => void
   readonly isImpatient: boolean
 }
 
@@ -93,7 +93,7 @@ export class RangeDrafts<R extends Run> implements Tenure {
     return dotActor === this.writer.actor && dotN >= this.pendingFrom
   }
 
-  after(done: (fate: Fate) => void, isImpatient = false): void {
+  after(done: (fate: ProposalOutcome) => void, isImpatient = false): void {
     if (!this.isOpen) return this.#all.fail(done, 'unknown')
     this.current.waiters.push({ done, isImpatient })
     this.#all.touch(this)
@@ -169,7 +169,7 @@ export class Drafts<R extends Run> {
     this.#host.requestTurnEnd()
   }
 
-  fail(done: (fate: Fate) => void, fate: Fate): void {
+  fail(done: (fate: ProposalOutcome) => void, fate: ProposalOutcome): void {
     this.#failures.push(() => done(fate))
     this.#host.requestTurnEnd()
   }

@@ -3,11 +3,11 @@
  * running store use this code. Journaling is the caller's job.
  */
 
-import { type Change, timeOf } from '../../model/task/change.ts'
+import { type Change, changeTimeOf } from '../../model/task/change.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { requestNumberOf } from '../../model/task/derived-ids.ts'
 import { applyChange, hasEnded, mergeRecords } from '../../model/task/merge.ts'
-import { type Conflict, conflictWithChange, conflictWithCopy } from '../../model/task/overridden.ts'
+import { type Conflict, conflictWithChange, conflictWithReplica } from '../../model/task/overridden.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd } from '../../model/task/states.ts'
@@ -15,8 +15,8 @@ import { displaces, takesPrecedence } from '../../model/task/strict-precedence.t
 import type { Actors } from '../../model/task/versions.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
-import type { History } from './history/ended-runs.ts'
-import type { Memtable, UnspilledRecords } from './memtable.ts'
+import type { RecentResults } from './history/ended-runs.ts'
+import type { Memtable, UnflushedRecords } from './memtable.ts'
 import { decodeCopy, encodeCopy } from './record-codec.ts'
 import type { RequestDot, Requests } from './request-log.ts'
 import { SupersededGenerations } from './superseded.ts'
@@ -30,10 +30,10 @@ export const ENDED_RUNS_MAX = 100
 /** The memory for displaced records. Beyond this size the oldest record is forgotten. */
 const DISPLACED_BYTES_MAX = 8 * 1024 * 1024
 
-interface FoldParts<R extends Run> {
+interface ChangeApplierParts<R extends Run> {
   readonly memory: Memtable<R>
-  readonly unspilled: UnspilledRecords<R>
-  readonly history: History
+  readonly unflushed: UnflushedRecords<R>
+  readonly history: RecentResults
   readonly requests: Requests
   readonly actors: Actors
   readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
@@ -63,8 +63,8 @@ export interface Applied<R extends Run> {
 const NONE: readonly never[] = Object.freeze([])
 const NOTHING: Applied<never> = Object.freeze({ record: undefined, ended: NONE, forgotten: NONE })
 
-export class Fold<R extends Run> {
-  readonly #parts: FoldParts<R>
+export class ChangeApplier<R extends Run> {
+  readonly #parts: ChangeApplierParts<R>
   readonly #superseded = new SupersededGenerations<R>()
   /**
    * Ranges whose replicas may differ at equal version vectors. Another store has repeated the creation of a task whose record is gone
@@ -75,7 +75,7 @@ export class Fold<R extends Run> {
   readonly #displaced = new Map<string, { readonly strictLife: number; readonly bytes: Uint8Array }>()
   #displacedBytes = 0
 
-  constructor(parts: FoldParts<R>) {
+  constructor(parts: ChangeApplierParts<R>) {
     this.#parts = parts
   }
 
@@ -86,8 +86,8 @@ export class Fold<R extends Run> {
     const isOutbox = memory.isOutbox(range, change.id)
     if (base === undefined && change.definition !== undefined)
       this.#noteRecreated(change.definition, isOutbox, { range, actor })
-    learnRequests(requests, change, { range, actor, n }, isOutbox, now)
-    const over = endedRunsOf(base)
+    recordRequests(requests, change, { range, actor, n }, isOutbox, now)
+    const alreadyEnded = endedRunsOf(base)
     const unwritten = unwrittenRunsOf(base)
     const options = { actor, n, range, makeRun, compareActors: actors.compare }
     if (base !== undefined && !isOutbox && takesPrecedence(base, change)) {
@@ -104,9 +104,9 @@ export class Fold<R extends Run> {
     const merged = applyChange(isDisplaced ? undefined : base, change, options)
     if (merged.kind === 'none') return NOTHING
     const { record } = merged
-    const before = this.#place(base, record)
-    if (!record.outbox) keepRuns(this.#parts.history, record, change, actor, n, record !== base)
-    const ended = this.#settle(record, over)
+    const before = this.#insert(base, record)
+    if (!record.outbox) retainFinishedRuns(this.#parts.history, record, change, actor, n, record !== base)
+    const ended = this.#collectEndedRuns(record, alreadyEnded)
     const hasUnwrittenTimes = unwritten.some(isWrittenInOtherVersion)
     return { record, before, ended, forgotten: NONE, conflict, hasUnwrittenTimes }
   }
@@ -135,7 +135,7 @@ export class Fold<R extends Run> {
     if (displaced?.strictLife !== change.life || !change.dropped) return undefined
     this.#forgetDisplaced(change.id)
     const record = decodeCopy<R>(displaced.bytes, range, this.#parts.makeRun, this.#parts.actors)
-    const endedAt = timeOf(change)
+    const endedAt = changeTimeOf(change)
     return endedAt > 0 && endedAt <= record.life ? this.record(record, undefined) : undefined
   }
 
@@ -156,27 +156,27 @@ export class Fold<R extends Run> {
     const { memory, makeRun, actors, requests, history } = this.#parts
     const { range, id } = other
     const { definition } = other
-    const made = other.dots.find(({ actor }) => actor === other.actor)
+    const creationDot = other.dots.find(({ actor }) => actor === other.actor)
     const base = memory.find(range, id)
     // Record the request now. The request log arrives only with the copy's last chunk, and a retry would look new until
     // then.
-    if (made !== undefined) {
+    if (creationDot !== undefined) {
       const isOutbox = memory.isOutbox(range, id)
-      if (base === undefined) this.#noteRecreated(definition, isOutbox, { range, ...made })
+      if (base === undefined) this.#noteRecreated(definition, isOutbox, { range, ...creationDot })
       const number = requestNumberOf(definition, isOutbox)
-      requests.learn(definition.caller, number, definition.madeAt, undefined, { range, ...made })
+      requests.learn(definition.caller, number, definition.madeAt, undefined, { range, ...creationDot })
     }
-    const over = endedRunsOf(base)
+    const alreadyEnded = endedRunsOf(base)
     const unwritten = unwrittenRunsOf(base)
-    const conflict = base && conflictWithCopy(base, other)
+    const conflict = base && conflictWithReplica(base, other)
     const open = base?.runs.filter(run => !isRunEnd(run.state)) ?? NONE
     const record =
       base === undefined || this.prefers(other, base, seen)
         ? other
         : mergeRecords(base, other, { makeRun, compareActors: actors.compare })
-    const before = this.#place(base, record)
+    const before = this.#insert(base, record)
     const forgotten = record === base ? open.filter(run => !record.runs.includes(run)) : NONE
-    const ended = this.#settle(record, over)
+    const ended = this.#collectEndedRuns(record, alreadyEnded)
     if (!record.outbox) {
       if (before !== undefined) history.remove(id)
       const last = hasEnded(record) || (record.nextAt === NEVER && !record.hasOpenRun)
@@ -198,9 +198,9 @@ export class Fold<R extends Run> {
 
   /** Drops a record. If it is in the index, the flush of `segment` deletes it there. */
   drop(record: TaskRecord<R>, segment: number): void {
-    const { memory, unspilled, history } = this.#parts
+    const { memory, unflushed: unspilled, history } = this.#parts
     if (record.kept.length > 0) history.removeRecurring(record)
-    if (record.definition.recurring) history.past?.successes.forget(record)
+    if (record.definition.recurring) history.runHistory?.successes.forget(record)
     memory.remove(record)
     unspilled.remove(record)
     record.gone = true
@@ -211,7 +211,7 @@ export class Fold<R extends Run> {
 
   /** Drops a range's records from memory and returns the live ones. The caller deletes them from the index. */
   deleteRange(range: number): TaskRecord<R>[] {
-    const { memory, unspilled, history } = this.#parts
+    const { memory, unflushed: unspilled, history } = this.#parts
     const records = memory.range(range)
     const live = records?.live.values() ?? []
     for (const record of [...live, ...(records?.ended.values() ?? [])]) {
@@ -226,11 +226,11 @@ export class Fold<R extends Run> {
 
   /** Inserts a locally created record, and returns the record that it replaces, if any. */
   replace(record: TaskRecord<R>): TaskRecord<R> | undefined {
-    return this.#place(this.#parts.memory.find(record.range, record.id), record)
+    return this.#insert(this.#parts.memory.find(record.range, record.id), record)
   }
 
-  #place(base: TaskRecord<R> | undefined, record: TaskRecord<R>): TaskRecord<R> | undefined {
-    const { memory, unspilled } = this.#parts
+  #insert(base: TaskRecord<R> | undefined, record: TaskRecord<R>): TaskRecord<R> | undefined {
+    const { memory, unflushed: unspilled } = this.#parts
     if (base !== undefined && base !== record) {
       // Keep any tombstone. Otherwise crash recovery could build on a dropped record of the same generation.
       record.indexedDue = base.indexedDue
@@ -242,20 +242,20 @@ export class Fold<R extends Run> {
     return record === base ? undefined : base
   }
 
-  #settle(record: TaskRecord<R>, over: readonly R[]): readonly R[] {
+  #collectEndedRuns(record: TaskRecord<R>, alreadyEnded: readonly R[]): readonly R[] {
     const { memory, history } = this.#parts
     if (record.gone) history.keepEarlierRuns(record)
     // Runs keep their order, so a finished run is almost always the next entry of `alreadyEnded`.
     let next = 0
     const isEnded = (run: R): boolean => {
       if (!isRunEnd(run.state)) return false
-      if (over[next] !== run) return !over.includes(run)
+      if (alreadyEnded[next] !== run) return !alreadyEnded.includes(run)
       next++
       return false
     }
     const ended = record.runs.length === 0 ? NONE : record.runs.filter(isEnded)
     record.pruneOldest(ENDED_RUNS_MAX)
-    memory.prunes(record)
+    memory.markPrunable(record)
     return ended
   }
 }
@@ -279,7 +279,7 @@ function isWrittenInOtherVersion({ n, version }: Run): boolean {
 }
 
 /** Adds the requests that a change executed to the request log. */
-export function learnRequests(
+export function recordRequests(
   requests: Requests,
   change: Change,
   dot: RequestDot,
@@ -302,8 +302,8 @@ function isCreatedOnce({ definition, firstLife }: TaskRecord): boolean {
 }
 
 /** Adds a change's finished runs to the recent results. */
-export function keepRuns(
-  history: History,
+export function retainFinishedRuns(
+  history: RecentResults,
   record: TaskRecord,
   change: Change,
   actor: number,
@@ -314,7 +314,7 @@ export function keepRuns(
   if (change.definition !== undefined && isNew && !isCreatedOnce(record)) history.remove(record.id)
   // A drop without a run means that a dead task was deleted or a key was released.
   if (change.dropped && change.runs.length === 0) history.remove(record.id)
-  const isOver = change.dropped || (record.nextAt === NEVER && !record.hasOpenRun)
+  const isTaskFinished = change.dropped || (record.nextAt === NEVER && !record.hasOpenRun)
   for (const run of change.runs) {
     const { instant, manual } = run
     const now = record.runs.find(each => each.instant === instant && each.manual === manual)
@@ -324,6 +324,6 @@ export function keepRuns(
     run.actor = actor
     // A change carries only the new steps, and a retry of a failed run needs all of them.
     if (run.state === 'failed' || run.state === 'unknown') run.steps = now.steps
-    if (isRunEnd(run.state)) history.add(record, run, isOver && run === change.runs.at(-1))
+    if (isRunEnd(run.state)) history.add(record, run, isTaskFinished && run === change.runs.at(-1))
   }
 }

@@ -11,18 +11,18 @@ import type { Store } from '../../ports/store.ts'
 import { taskIdOf, taskKey } from './keys.ts'
 
 /** Sorts above every ID that has the prefix of generated IDs. */
-const BEHIND = '1'
+const ABOVE_GENERATED_IDS = '1'
 /** Sorts above every ID. It is used when a range's bound is unknown. */
 const UNKNOWN = '\uffff'
 /** If a range has this many IDs with future timestamps, its bound is treated as unknown. */
-const FUTURE_MAX = 1000
+const FUTURE_IDS_MAX = 1000
 
 export class NewestIds {
   /** The bound of each range. A range without an entry has no generated IDs in the index. */
   readonly #bounds = new RecentMap<number, string>()
 
   /** Raises the bound for an ID that is about to be written to the index. */
-  note(range: number, id: string): void {
+  raiseBound(range: number, id: string): void {
     if (id.startsWith(GENERATED_ID_FIRST) && id > (this.#bounds.get(range) ?? '')) this.#bounds.set(range, id)
   }
 
@@ -32,37 +32,41 @@ export class NewestIds {
   }
 
   /** Reads the bounds of the given ranges. Every ID that was generated in the past sorts below `nowId`. */
-  async read(store: Store, ranges: Iterable<number>, nowId: string, atOnce = 1): Promise<void> {
+  async read(store: Store, ranges: Iterable<number>, nowId: string, concurrency = 1): Promise<void> {
     const read = async (range: number): Promise<void> => {
       this.#bounds.set(range, await boundOf(store, range, nowId))
     }
-    for (const rest = [...ranges]; rest.length > 0; ) await Promise.all(rest.splice(0, atOnce).map(read))
+    for (const rest = [...ranges]; rest.length > 0; ) await Promise.all(rest.splice(0, concurrency).map(read))
   }
 
   /** Reads the highest generated ID of every range concurrently. */
   async readExactly(store: Store, ranges: number): Promise<void> {
     const read = async (range: number): Promise<void> => {
-      const ids = { gte: taskKey(range, GENERATED_ID_FIRST), lt: taskKey(range, BEHIND) }
+      const ids = { gte: taskKey(range, GENERATED_ID_FIRST), lt: taskKey(range, ABOVE_GENERATED_IDS) }
       const cursor = store.cursor({ ...ids, reverse: true, values: false })
       const [last] = await cursor.next(1).finally(() => cursor.close())
-      if (last !== undefined) this.note(range, taskIdOf(last[0]))
+      if (last !== undefined) this.raiseBound(range, taskIdOf(last[0]))
     }
     await Promise.all(Array.from({ length: ranges }, (_, range) => read(range)))
   }
 }
 
 async function boundOf(store: Store, range: number, nowId: string): Promise<string> {
-  const cursor = store.cursor({ gte: taskKey(range, nowId), lt: taskKey(range, BEHIND), values: false })
+  const cursor = store.cursor({
+    gte: taskKey(range, nowId),
+    lt: taskKey(range, ABOVE_GENERATED_IDS),
+    values: false,
+  })
   try {
     let bound = nowId
     for (let count = 0; ; ) {
       // A page may be shorter than asked for: only an empty one is the last.
-      const page = await cursor.next(FUTURE_MAX)
+      const page = await cursor.next(FUTURE_IDS_MAX)
       const last = page.at(-1)
       if (last === undefined) return bound
       bound = taskIdOf(last[0])
       count += page.length
-      if (count >= FUTURE_MAX) return UNKNOWN
+      if (count >= FUTURE_IDS_MAX) return UNKNOWN
     }
   } finally {
     await cursor.close()
@@ -80,12 +84,12 @@ export class NextDue {
   readonly #bounds = new Map<number, number>()
 
   /** Resets the bound before a scan of the range. Entries lower it as they are found or written. */
-  lookFor(range: number): void {
+  resetBound(range: number): void {
     this.#bounds.set(range, NEVER)
   }
 
   /** Lowers the bound for an entry that was found or is about to be written. Pass NOT_YET if a scan was incomplete. */
-  note(range: number, due: number): void {
+  lowerBound(range: number, due: number): void {
     if (due < this.of(range)) this.#bounds.set(range, due)
   }
 

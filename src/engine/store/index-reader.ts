@@ -12,13 +12,22 @@ import type { Clock } from '../../ports/clock.ts'
 import type { CursorOptions, StoreCursor } from '../../ports/store.ts'
 import type { RecordHead } from '../../protocols/replication/replica-host.ts'
 import { decodeEnded, type EndedRun } from './history/ended-run.ts'
-import type { History } from './history/ended-runs.ts'
+import type { RecentResults } from './history/ended-runs.ts'
 import type { NewestIds } from './index-bounds.ts'
-import { allOf, allOfRange, dueFrom, dueIdOf, endedKey, rangeOfKey, taskIdOf, taskKey } from './keys.ts'
+import {
+  dueFrom,
+  dueIdOf,
+  endedKey,
+  keysOfRange,
+  keysWithPrefix,
+  rangeOfKey,
+  taskIdOf,
+  taskKey,
+} from './keys.ts'
 import type { Memtable } from './memtable.ts'
 import { decodeSnapshot, headOf } from './record-codec.ts'
 import type { RetryingStore } from './retrying-store.ts'
-import type { RangeClearing, Spiller } from './spill.ts'
+import type { IndexFlusher, RangeClearing } from './spill.ts'
 
 /** An entry of the due-time index with its record. The entry may be stale, so the record is authoritative. */
 export interface DueEntry<R extends Run> {
@@ -36,10 +45,10 @@ interface ReaderParts<R extends Run> {
   readonly store: RetryingStore
   readonly clock: Clock
   readonly memory: Memtable<R>
-  readonly history: History
+  readonly history: RecentResults
   readonly clearing: RangeClearing
   readonly newest: NewestIds
-  readonly spiller: () => Spiller<R>
+  readonly flusher: () => IndexFlusher<R>
   readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
   readonly release: (record: TaskRecord<R>) => void
   /** If true, corrupt finished runs are skipped. */
@@ -67,7 +76,7 @@ export class IndexReader<R extends Run> {
   }
 
   /** True if no record has that id, as far as that is known without reading the disk. */
-  isNowhere(range: number, id: string): boolean {
+  isKnownAbsent(range: number, id: string): boolean {
     const { memory, newest } = this.#parts
     return memory.find(range, id) === undefined && newest.isAbove(range, id)
   }
@@ -76,20 +85,20 @@ export class IndexReader<R extends Run> {
   async load(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
     const { memory } = this.#parts
     if (ids.some(id => this.peek(id) === undefined))
-      await this.#loadHeld(ids.map(id => ({ range: memory.rangeOf(id), id })))
+      await this.#loadAndPin(ids.map(id => ({ range: memory.rangeOf(id), id })))
     const records = ids.map(id => memory.live.get(id))
     // A draft is valid only while its record is in memory, so the record must stay until the caller has used it.
     const strict = memory.replicated
       ? records.flatMap(each => (each && isStrict(each.definition.policy) ? each : []))
       : []
-    if (strict.length > 0) this.#hold(strict)
+    if (strict.length > 0) this.#pinForTurn(strict)
     return records
   }
 
   /** Loads records of a range, including finished and outbox records. Returns undefined if no read is needed. */
   loadIn(range: number, ids: readonly string[]): Promise<void> | undefined {
-    if (!ids.some(id => this.#isUnknown(range, id))) return undefined
-    return this.#loadHeld(ids.map(id => ({ range, id })))
+    if (!ids.some(id => this.#needsIndexRead(range, id))) return undefined
+    return this.#loadAndPin(ids.map(id => ({ range, id })))
   }
 
   /** Opens a cursor on a range's due-time index. The cursor may or may not see concurrent writes. */
@@ -101,9 +110,10 @@ export class IndexReader<R extends Run> {
   /** Loads the records for a page of due-time index keys into memory. */
   async loadDue(keys: readonly Uint8Array[]): Promise<DueEntry<R>[]> {
     const { memory } = this.#parts
-    const places = keys.map(key => ({ range: rangeOfKey(key), id: dueIdOf(key) }))
-    if (places.some(({ range, id }) => this.#isUnknown(range, id))) await this.#loadPlaces(places)
-    return places.map(({ range, id }) => {
+    const recordKeys = keys.map(key => ({ range: rangeOfKey(key), id: dueIdOf(key) }))
+    if (recordKeys.some(({ range, id }) => this.#needsIndexRead(range, id)))
+      await this.#loadMissing(recordKeys)
+    return recordKeys.map(({ range, id }) => {
       const record = memory.find(range, id)
       return { id, record: record?.gone === true ? undefined : record }
     })
@@ -112,7 +122,7 @@ export class IndexReader<R extends Run> {
   /** Returns a task's retained finished runs, newest first. */
   async endedRuns(id: string, record: TaskRecord<R> | undefined, limit: number): Promise<EndedRun[]> {
     const { history, memory } = this.#parts
-    const { runs, keys } = history.keptOf(memory.rangeOf(id), id, record?.kept ?? [])
+    const { runs, keys } = history.retainedRunsOf(memory.rangeOf(id), id, record?.kept ?? [])
     runs.push(...(await this.#readEnded(keys)))
     return runs.sort((a, b) => b.run.instant - a.run.instant).slice(0, limit)
   }
@@ -123,15 +133,15 @@ export class IndexReader<R extends Run> {
   ): Promise<EndedRun[]> {
     const { history, memory } = this.#parts
     const young = wanted.map(({ id, instant }) =>
-      history.youngOf(id).find(({ run }) => run.instant === instant),
+      history.unflushedRunsOf(id).find(({ run }) => run.instant === instant),
     )
     const stored = wanted.filter((_, i) => young[i] === undefined)
     const keys = stored.map(({ id, instant }) => endedKey(true, memory.rangeOf(id), id, instant))
     const read = new Map(
-      (await this.#readEnded(keys)).map(ended => [placeOf(ended.taskId, ended.run), ended]),
+      (await this.#readEnded(keys)).map(ended => [runKeyOf(ended.taskId, ended.run), ended]),
     )
     return wanted
-      .map(({ id, instant }, i) => young[i] ?? read.get(placeOf(id, { instant })))
+      .map(({ id, instant }, i) => young[i] ?? read.get(runKeyOf(id, { instant })))
       .filter(ended => ended !== undefined)
   }
 
@@ -166,16 +176,16 @@ export class IndexReader<R extends Run> {
     range?: number,
   ): Promise<{ records: TaskRecord<R>[]; end: RecordKey | undefined }> {
     const { memory, store } = this.#parts
-    const all = range === undefined ? allOf('t') : allOfRange('t', range)
+    const all = range === undefined ? keysWithPrefix('t') : keysOfRange('t', range)
     const gte = after === undefined ? all.gte : taskKey(after.range, `${after.id}\u0000`)
-    const spiller = this.#parts.spiller()
+    const flusher = this.#parts.flusher()
     let read: TaskEntries
-    let spills: number
+    let flushCount: number
     // Read again if a flush ran meanwhile. It may have changed these tasks and evicted the newer records from memory.
     do {
-      spills = spiller.count
+      flushCount = flusher.count
       read = await readEntries(store, gte, all.lt, limit)
-    } while (spills !== spiller.count)
+    } while (flushCount !== flusher.count)
     const page = new Map<string, TaskRecord<R>>()
     let last: RecordKey | undefined
     for (const [key, value] of read.entries) {
@@ -208,21 +218,21 @@ export class IndexReader<R extends Run> {
     limit: number,
   ): Promise<{ heads: RecordHead[]; isLast: boolean }> {
     const { memory, clearing, store } = this.#parts
-    const all = allOfRange('t', range)
+    const all = keysOfRange('t', range)
     const gte = after === undefined ? all.gte : taskKey(range, `${after}\u0000`)
-    const spiller = this.#parts.spiller()
+    const flusher = this.#parts.flusher()
     let read: TaskEntries
-    let spills: number
+    let flushCount: number
     do {
-      spills = spiller.count
+      flushCount = flusher.count
       read = await readEntries(store, gte, all.lt, limit)
-    } while (spills !== spiller.count)
+    } while (flushCount !== flusher.count)
     const isRead = !clearing.has(range)
     const lastKey = read.entries.at(-1)?.[0]
     const end = read.isLast || !isRead || lastKey === undefined ? undefined : taskIdOf(lastKey)
     for (const [key, value] of isRead ? read.entries : []) {
       const id = taskIdOf(key)
-      if (this.#isUnknown(range, id)) this.#take({ range, id }, value)
+      if (this.#needsIndexRead(range, id)) this.#addToMemory({ range, id }, value)
     }
     const records = memory.range(range)
     const ids: string[] = []
@@ -234,34 +244,36 @@ export class IndexReader<R extends Run> {
     // All records on this page were dropped, but the next page may have more.
     if (ids.length === 0 && end !== undefined) return this.pageOf(range, end, limit)
     const page = ids.slice(0, limit)
-    this.#hold(page.map(id => ({ range, id })))
+    this.#pinForTurn(page.map(id => ({ range, id })))
     const heads = page.map(id => headOf(memory.find(range, id) as TaskRecord<R>))
     return { heads, isLast: end === undefined && ids.length <= limit }
   }
 
   /** The ranges with records in the index. */
-  async rangesWithRecords(count: number, atOnce: number): Promise<Set<number>> {
+  async rangesWithRecords(count: number, concurrency: number): Promise<Set<number>> {
     const ranges = new Set<number>()
-    const partOf = Math.ceil(count / atOnce)
+    const rangesPerSearch = Math.ceil(count / concurrency)
     const search = async (first: number): Promise<void> => {
-      const { lt } = allOfRange('t', Math.min(count, first + partOf) - 1)
-      for (let from = allOfRange('t', first).gte; ; ) {
+      const { lt } = keysOfRange('t', Math.min(count, first + rangesPerSearch) - 1)
+      for (let from = keysOfRange('t', first).gte; ; ) {
         const cursor = this.#parts.store.cursor({ gte: from, lt, values: false })
         const [entry] = await cursor.next(1).finally(() => cursor.close())
         if (entry === undefined) return
         const range = rangeOfKey(entry[0])
         ranges.add(range)
-        from = allOfRange('t', range).lt
+        from = keysOfRange('t', range).lt
       }
     }
-    await Promise.all(Array.from({ length: Math.ceil(count / partOf) }, (_, i) => search(i * partOf)))
+    await Promise.all(
+      Array.from({ length: Math.ceil(count / rangesPerSearch) }, (_, i) => search(i * rangesPerSearch)),
+    )
     return ranges
   }
 
   /** Loads the recent results from the index at startup. */
-  async adoptHistory(): Promise<void> {
+  async loadRecentResults(): Promise<void> {
     const runs: EndedRun[] = []
-    const cursor = this.#parts.store.cursor(allOf('r'))
+    const cursor = this.#parts.store.cursor(keysWithPrefix('r'))
     try {
       for (;;) {
         const page = await cursor.next(1000)
@@ -277,7 +289,7 @@ export class IndexReader<R extends Run> {
     this.#parts.history.adopt(runs)
   }
 
-  #isUnknown(range: number, id: string): boolean {
+  #needsIndexRead(range: number, id: string): boolean {
     const { memory, clearing, newest } = this.#parts
     if (memory.find(range, id) !== undefined) return false
     if (memory.replicated && newest.isAbove(range, id)) return false
@@ -285,48 +297,49 @@ export class IndexReader<R extends Run> {
   }
 
   /** Loads the missing records, and pins all requested records until the caller has had a turn to use them. */
-  async #loadHeld(places: readonly RecordKey[]): Promise<void> {
+  async #loadAndPin(recordKeys: readonly RecordKey[]): Promise<void> {
     const { memory } = this.#parts
     const here: TaskRecord<R>[] = []
-    for (const { range, id } of places) {
+    for (const { range, id } of recordKeys) {
       const record = memory.find(range, id)
       if (record !== undefined) here.push(record)
     }
     for (const record of here) record.pins++
     try {
-      await this.#loadPlaces(places)
+      await this.#loadMissing(recordKeys)
     } finally {
-      this.#hold(places)
+      this.#pinForTurn(recordKeys)
       for (const record of here) record.pins--
     }
   }
 
-  async #loadPlaces(places: readonly RecordKey[]): Promise<void> {
+  async #loadMissing(recordKeys: readonly RecordKey[]): Promise<void> {
     const { store } = this.#parts
-    const spiller = this.#parts.spiller()
+    const flusher = this.#parts.flusher()
     for (;;) {
-      const spills = spiller.count
-      const missing = places.filter(({ range, id }) => this.#isUnknown(range, id))
+      const flushCount = flusher.count
+      const missing = recordKeys.filter(({ range, id }) => this.#needsIndexRead(range, id))
       if (missing.length === 0) return
       const values = await store.getMany(missing.map(({ range, id }) => taskKey(range, id)))
       // A concurrent flush may have written a newer version of a record.
-      if (spiller.mayHaveChanged(spills, missing)) {
-        if (spiller.busy) await spiller.idle()
+      if (flusher.mayHaveChanged(flushCount, missing)) {
+        if (flusher.busy) await flusher.idle()
         continue
       }
       for (const [i, value] of values.entries()) {
-        const place = missing[i] as RecordKey
-        if (value !== undefined && this.#isUnknown(place.range, place.id)) this.#take(place, value)
+        const recordKey = missing[i] as RecordKey
+        if (value !== undefined && this.#needsIndexRead(recordKey.range, recordKey.id))
+          this.#addToMemory(recordKey, value)
       }
       return
     }
   }
 
   /** Pins records in memory until the caller has had a turn to use them. */
-  #hold(places: readonly RecordKey[]): void {
+  #pinForTurn(recordKeys: readonly RecordKey[]): void {
     const { memory, clock, release } = this.#parts
     const held: TaskRecord<R>[] = []
-    for (const { range, id } of places) {
+    for (const { range, id } of recordKeys) {
       const record = memory.find(range, id)
       if (record !== undefined) held.push(record)
     }
@@ -339,7 +352,7 @@ export class IndexReader<R extends Run> {
     })
   }
 
-  #take({ range, id }: RecordKey, value: Uint8Array): void {
+  #addToMemory({ range, id }: RecordKey, value: Uint8Array): void {
     this.#parts.memory.put(this.#decode(id, range, value), true)
   }
 
@@ -372,7 +385,7 @@ export class IndexReader<R extends Run> {
   }
 }
 
-function placeOf(id: string, { instant }: { readonly instant: number }): string {
+function runKeyOf(id: string, { instant }: { readonly instant: number }): string {
   return `${id}@${instant}`
 }
 

@@ -66,7 +66,7 @@ interface JournalHost {
 }
 
 /** The segment that holds the blobs of earlier boots. This boot's segments follow it. */
-export const ADOPTED_SEGMENT = 1
+export const REPLAYED_SEGMENT = 1
 
 export interface JournalSegment {
   readonly number: number
@@ -82,7 +82,7 @@ export interface JournalSegment {
   states: StateChanges | undefined
 }
 
-type AdoptedSegment = Pick<JournalSegment, 'firstSeq' | 'lastSeq' | 'bytes' | 'changes' | 'states'>
+type ReplayedSegment = Pick<JournalSegment, 'firstSeq' | 'lastSeq' | 'bytes' | 'changes' | 'states'>
 
 /** Histogram buckets for commit latency. A sync takes 0.1 ms on a good disk, and seconds on a failing one. */
 const COMMIT_BOUNDS_MS = [0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 5000]
@@ -100,7 +100,7 @@ export class Journal {
   readonly #host: JournalHost
   readonly actor: Actor
   /** The last change number of each range. A typed array would yield doubles, which V8 would box in every record. */
-  readonly #n: number[]
+  readonly #lastChangeNumbers: number[]
   /** In a mesh, captures the changed range states when a segment is closed. */
   readonly #states: (() => StateChanges) | undefined
   #out = new ByteWriter(64 * 1024)
@@ -120,10 +120,10 @@ export class Journal {
   /** When the first callback in `#waiting` and in `#committing` was registered, in monotonic ms. */
   #waitingSince = 0
   #committingSince = 0
-  #busy = false
-  #dead: CarillonError | undefined
-  #patience: Timer | undefined
-  #writesWait: CarillonError | undefined
+  #isWriting = false
+  #fatalError: CarillonError | undefined
+  #blockedTimer: Timer | undefined
+  #blockedBy: CarillonError | undefined
   /** True if the write in flight includes a sync. */
   #isSyncing = false
   #unsynced = false
@@ -150,8 +150,8 @@ export class Journal {
     this.#states = start.states
     this.#seq = start.seq
     this.#syncedSeq = start.seq - 1
-    this.#n = new Array<number>(start.ranges).fill(0)
-    this.#segment = newSegment(ADOPTED_SEGMENT + 1, start.seq)
+    this.#lastChangeNumbers = new Array<number>(start.ranges).fill(0)
+    this.#segment = newSegment(REPLAYED_SEGMENT + 1, start.seq)
     beginBlob(this.#out)
   }
 
@@ -177,23 +177,23 @@ export class Journal {
   }
 
   /** The oldest closed segment, or undefined if it is not yet due to be flushed. */
-  get oldestRested(): JournalSegment | undefined {
+  get oldestFlushable(): JournalSegment | undefined {
     const [oldest, next] = this.#closed
     if (oldest === undefined || next !== undefined) return oldest
     return this.#clock.monotonic() - oldest.closedAt >= this.#options.restMs ? oldest : undefined
   }
 
   /** Sets or clears the error that blocks writes. Waiting callers receive it after a timeout. */
-  setFull(why: CarillonError | undefined): void {
-    const isNew = this.#writesWait === undefined
-    this.#writesWait = why
-    if (why === undefined) this.#patience?.cancel()
-    else if (isNew) this.#armPatience()
+  setBlocked(failure: CarillonError | undefined): void {
+    const isNew = this.#blockedBy === undefined
+    this.#blockedBy = failure
+    if (failure === undefined) this.#blockedTimer?.cancel()
+    else if (isNew) this.#armBlockedTimer()
   }
 
   /** Returns the number of the range's next change. */
   nextN(range: number): number {
-    return (this.#n[range] as number) + 1
+    return (this.#lastChangeNumbers[range] as number) + 1
   }
 
   /** The sequence number of the blob with the latest change, which may be uncommitted. */
@@ -204,14 +204,14 @@ export class Journal {
   /** Starts a local change. The caller writes its body to the returned writer, and then calls `end`. */
   begin(range: number): ByteWriter {
     invariant(this.#entryAt < 0, 'one change is written at a time')
-    const n = (this.#n[range] as number) + 1
-    this.#n[range] = n
+    const n = (this.#lastChangeNumbers[range] as number) + 1
+    this.#lastChangeNumbers[range] = n
     this.#entryAt = beginEntry(this.#out, ENTRY.change, range, n)
     return this.#out
   }
 
   /** Starts an entry for another actor's change or batch of changes. */
-  beginOther(
+  beginRemote(
     range: number,
     n: number,
     startId: Uint8Array,
@@ -243,7 +243,7 @@ export class Journal {
   /** Finishes the change and returns its number. */
   end(range: number): number {
     this.endEntry()
-    return this.#n[range] as number
+    return this.#lastChangeNumbers[range] as number
   }
 
   endEntry(): void {
@@ -258,15 +258,15 @@ export class Journal {
    * turn.
    */
   afterSync(callback: AfterSync): void {
-    if (this.#dead !== undefined) {
-      const error = this.#dead
+    if (this.#fatalError !== undefined) {
+      const error = this.#fatalError
       this.#clock.defer(() => callback(error))
       return
     }
     if (this.#changes > 0 || this.#wantsSync) {
       if (this.#waiting.length === 0) this.#waitingSince = this.#clock.monotonic()
       this.#waiting.push(callback)
-    } else if (this.#busy) {
+    } else if (this.#isWriting) {
       // Restart the timeout, because earlier callbacks may already have timed out.
       if (this.#committing.length === 0) this.#committingSince = this.#clock.monotonic()
       this.#committing.push(callback)
@@ -275,7 +275,7 @@ export class Journal {
 
   /** True if a sync was requested, and neither an earlier write nor the write in flight provides it. */
   get #wantsSync(): boolean {
-    return this.#syncDue && (this.#busy ? !this.#isSyncing : this.#unsynced)
+    return this.#syncDue && (this.#isWriting ? !this.#isSyncing : this.#unsynced)
   }
 
   /**
@@ -298,8 +298,8 @@ export class Journal {
 
   /** True if all uncommitted changes are lazy and may keep waiting. */
   get isLazy(): boolean {
-    const isAlone = this.#lazy > 0 && this.#lazy === this.#changes
-    return isAlone && this.#waiting.length === 0 && this.#clock.monotonic() < this.#lazyUntil
+    const areAllLazy = this.#lazy > 0 && this.#lazy === this.#changes
+    return areAllLazy && this.#waiting.length === 0 && this.#clock.monotonic() < this.#lazyUntil
   }
 
   /** Makes the next `flush` commit the lazy changes, because a caller now awaits one. */
@@ -309,14 +309,14 @@ export class Journal {
 
   /** Starts a commit if there are changes and no commit is in flight. */
   flush(): void {
-    if (this.#busy || this.#dead !== undefined) return
-    if (this.isLazy) return this.#lazyWake.by(this.#lazyUntil)
+    if (this.#isWriting || this.#fatalError !== undefined) return
+    if (this.isLazy) return this.#lazyWake.fireBy(this.#lazyUntil)
     if (this.#changes === 0) {
       if (this.#waiting.length > 0) this.#syncEmpty()
       return
     }
     invariant(this.#entryAt < 0, 'no commit in the middle of a change')
-    this.#busy = true
+    this.#isWriting = true
     const seq = this.#seq++
     const out = this.#out
     const blob = sealBlob(out, seq, this.actor)
@@ -326,7 +326,7 @@ export class Journal {
     this.#committing = this.#waiting
     this.#committingSince = this.#waitingSince
     this.#waiting = []
-    this.#account(blob.length)
+    this.#recordCommit(blob.length)
     this.#write(seq, blob)
   }
 
@@ -341,7 +341,7 @@ export class Journal {
   /** Closes the segment early if it has been idle. Call this periodically. */
   closeIdle(): void {
     const { idleMs, idleChangesMin } = this.#options
-    if (this.#busy || this.#changes > 0 || this.#segment.changes < idleChangesMin) return
+    if (this.#isWriting || this.#changes > 0 || this.#segment.changes < idleChangesMin) return
     if (this.#clock.monotonic() - this.#committedAt >= idleMs) this.#rotate()
   }
 
@@ -353,19 +353,19 @@ export class Journal {
   }
 
   /** Registers the replayed blobs as the oldest closed segment. */
-  adopt(segment: AdoptedSegment): void {
-    const vector = new Float64Array(this.#n.length)
-    this.#closed.unshift({ ...segment, number: ADOPTED_SEGMENT, vector, closedAt: Number.NEGATIVE_INFINITY })
+  addReplayedSegment(segment: ReplayedSegment): void {
+    const vector = new Float64Array(this.#lastChangeNumbers.length)
+    this.#closed.unshift({ ...segment, number: REPLAYED_SEGMENT, vector, closedAt: Number.NEGATIVE_INFINITY })
   }
 
   /** Cancels the timers. A write in flight still completes. */
   stop(): void {
-    this.#patience?.cancel()
+    this.#blockedTimer?.cancel()
     this.#syncTimer?.cancel()
     this.#lazyWake.cancel()
   }
 
-  #account(bytes: number): void {
+  #recordCommit(bytes: number): void {
     this.commits++
     this.#committedAt = this.#clock.monotonic()
     this.bytesWritten += bytes
@@ -380,7 +380,7 @@ export class Journal {
   }
 
   #rotate(): void {
-    this.#segment.vector = Float64Array.from(this.#n)
+    this.#segment.vector = Float64Array.from(this.#lastChangeNumbers)
     this.#segment.states = this.#states?.()
     this.#segment.closedAt = this.#clock.monotonic()
     this.#closed.push(this.#segment)
@@ -394,16 +394,16 @@ export class Journal {
     this.#store.write([{ type: 'put', key: journalKey(seq), value: blob }], sync).then(
       () => {
         this.commitMs.record(this.#clock.monotonic() - this.#committedAt)
-        this.#written(sync)
+        this.#onWritten(sync)
       },
       (error: unknown) => this.#fail(error),
     )
   }
 
-  #written(synced: boolean): void {
+  #onWritten(synced: boolean): void {
     if (synced) this.#syncedSeq = this.#seq - 1
     else this.#armSync()
-    this.#busy = false
+    this.#isWriting = false
     const callbacks = this.#committing
     this.#committing = []
     for (const callback of callbacks) callback()
@@ -417,41 +417,42 @@ export class Journal {
     if (this.#syncTimer !== undefined) return
     this.#syncTimer = this.#clock.setTimer(this.#options.intervalMs, () => {
       this.#syncTimer = undefined
-      if (!this.#unsynced || this.#dead !== undefined) return
+      if (!this.#unsynced || this.#fatalError !== undefined) return
       this.#unsynced = false
       this.#syncDue = true
       if (this.#changes > 0) this.flush()
-      else if (!this.#busy) this.#syncEmpty()
+      else if (!this.#isWriting) this.#syncEmpty()
     })
   }
 
   #syncEmpty(): void {
-    this.#busy = true
+    this.#isWriting = true
     this.#syncDue = false
     this.#isSyncing = true
     this.#committing = this.#waiting
     this.#committingSince = this.#waitingSince
     this.#waiting = []
     this.#store.write([], true).then(
-      () => this.#written(true),
+      () => this.#onWritten(true),
       (error: unknown) => this.#fail(error),
     )
   }
 
   /** Schedules the timeout for blocked writes, measured from the first call that waits for the same commit. */
-  #armPatience(): void {
+  #armBlockedTimer(): void {
     const now = this.#clock.monotonic()
     const isCommitting = this.#committing.length > 0
     const since = isCommitting ? this.#committingSince : this.#waiting.length > 0 ? this.#waitingSince : now
     const ms = Math.max(0, since + this.#options.fullPatienceMs - now)
-    this.#patience = this.#clock.setTimer(ms, () => {
-      if (this.#writesWait !== undefined) this.#tell(notYetWritten(this.#writesWait), !isCommitting)
-      this.#armPatience()
+    this.#blockedTimer = this.#clock.setTimer(ms, () => {
+      if (this.#blockedBy !== undefined)
+        this.#rejectWaiters(notYetWrittenError(this.#blockedBy), !isCommitting)
+      this.#armBlockedTimer()
     })
   }
 
   /** Passes an error to the waiting callbacks. Their changes may or may not become durable. */
-  #tell(error: CarillonError, all = true): void {
+  #rejectWaiters(error: CarillonError, all = true): void {
     const callbacks = all ? [...this.#committing, ...this.#waiting] : this.#committing
     this.#committing = []
     if (all) this.#waiting = []
@@ -459,11 +460,11 @@ export class Journal {
   }
 
   #fail(cause: unknown): void {
-    if (this.#dead !== undefined) return
+    if (this.#fatalError !== undefined) return
     const error = storeFailed('Cannot write the journal', cause)
-    this.#dead = error
+    this.#fatalError = error
     this.stop()
-    this.#tell(error)
+    this.#rejectWaiters(error)
     this.#host.failed(error)
   }
 }
@@ -484,8 +485,8 @@ function newSegment(number: number, firstSeq: number): JournalSegment {
 const NO_BODY = new Uint8Array(0)
 
 /** The error for a call whose change is buffered while the store is blocked. */
-export function notYetWritten(why: CarillonError): CarillonError {
-  const kept =
+export function notYetWrittenError(failure: CarillonError): CarillonError {
+  const advice =
     'The change is buffered in memory and will be written when storage recovers, unless the node stops first. Retrying with the same id or key is safe.'
-  return new CarillonError(why.code, `${withFullStop(why.message)} ${kept}`, { cause: why })
+  return new CarillonError(failure.code, `${withFullStop(failure.message)} ${advice}`, { cause: failure })
 }

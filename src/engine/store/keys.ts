@@ -34,51 +34,51 @@ const R = 0x72
 
 export const META_KEY = Uint8Array.of(0x6d)
 export const RENEWAL_KEY = Uint8Array.of(0x6d, 0x72)
-export const END_KEY = Uint8Array.of(0x6d, 0x65)
-export const SEATS_KEY = Uint8Array.of(0x6d, 0x73)
+export const SHUTDOWN_MARKER_KEY = Uint8Array.of(0x6d, 0x65)
+export const REGISTRATIONS_KEY = Uint8Array.of(0x6d, 0x73)
 export const FREEZE_KEY = Uint8Array.of(0x6d, 0x66)
 export const ORDER_HORIZON_KEY = Uint8Array.of(0x6d, 0x6f)
-export const CONTEXT_KEY = Uint8Array.of(0x63)
+export const INDEX_VECTOR_KEY = Uint8Array.of(0x63)
 export const REQUESTS_KEY = Uint8Array.of(0x71)
 
 export function journalKey(seq: number): Uint8Array {
-  return numbered(J, seq)
+  return numberedKey(J, seq)
 }
 
 /** The key for the requests of the segment that ends at blob `seq`. */
 export function requestsKey(seq: number): Uint8Array {
-  return numbered(0x71, seq)
+  return numberedKey(0x71, seq)
 }
 
 export function stateKey(range: number): Uint8Array {
-  return ranged(0x63, range)
+  return rangePrefix(0x63, range)
 }
 
 /** The key range of all range states. It excludes INDEX_VECTOR_KEY, which has the same first byte. */
-export function allStates(): { gte: Uint8Array; lt: Uint8Array } {
+export function rangeStateKeys(): { gte: Uint8Array; lt: Uint8Array } {
   return { gte: Uint8Array.of(0x63, 0), lt: Uint8Array.of(0x64) }
 }
 
 /** The key range of one hash range under a prefix letter. */
-export function allOfRange(
+export function keysOfRange(
   letter: 't' | 'd' | 'e' | 'r',
   range: number,
 ): { gte: Uint8Array; lt: Uint8Array } {
   const code = letter.charCodeAt(0)
-  const lt = range === 65_535 ? Uint8Array.of(code + 1) : ranged(code, range + 1)
-  return { gte: ranged(code, range), lt }
+  const lt = range === 65_535 ? Uint8Array.of(code + 1) : rangePrefix(code, range + 1)
+  return { gte: rangePrefix(code, range), lt }
 }
 
-export function setAsideKey(seq: number): Uint8Array {
-  return numbered(0x78, seq)
+export function corruptBlobKey(seq: number): Uint8Array {
+  return numberedKey(0x78, seq)
 }
 
 export function actorKey(index: number): Uint8Array {
-  return numbered(0x61, index)
+  return numberedKey(0x61, index)
 }
 
 /** All keys that begin with this letter. */
-export function allOf(letter: 'a' | 'c' | 'd' | 'e' | 'j' | 'q' | 'r' | 't' | 'x'): {
+export function keysWithPrefix(letter: 'a' | 'c' | 'd' | 'e' | 'j' | 'q' | 'r' | 't' | 'x'): {
   gte: Uint8Array
   lt: Uint8Array
 } {
@@ -113,7 +113,7 @@ export function dueKey(range: number, due: number, id: string): Uint8Array {
 
 /** The first key of a range's due index, or the first at or after an instant. */
 export function dueFrom(range: number, due?: number): Uint8Array {
-  if (due === undefined) return ranged(D, range)
+  if (due === undefined) return rangePrefix(D, range)
   const key = new Uint8Array(11)
   key[0] = D
   key[1] = range >> 8
@@ -146,11 +146,11 @@ function withId(letter: number, range: number, at: number, id: string): Uint8Arr
   return key
 }
 
-function ranged(letter: number, range: number): Uint8Array {
+function rangePrefix(letter: number, range: number): Uint8Array {
   return Uint8Array.of(letter, range >> 8, range & 255)
 }
 
-function numbered(letter: number, n: number): Uint8Array {
+function numberedKey(letter: number, n: number): Uint8Array {
   const key = new Uint8Array(8)
   key[0] = letter
   let rest = n

@@ -28,7 +28,7 @@ interface RangeRecords<R extends Run> {
   readonly toPrune: Set<TaskRecord<R>>
 }
 
-class Ended<R extends Run> implements EndedEntry<R> {
+class EndedRecordEntry<R extends Run> implements EndedEntry<R> {
   readonly record: TaskRecord<R>
   readonly endAt: number
   readonly bytes: number
@@ -38,7 +38,7 @@ class Ended<R extends Run> implements EndedEntry<R> {
   constructor(record: TaskRecord<R>, isRead: boolean) {
     const { start, end } = record.definition
     this.record = record
-    this.endAt = endOf(record)
+    this.endAt = endTimeOf(record)
     this.bytes = RECORD_BYTES + end - start
     for (const run of record.runs) this.bytes += RUN_BYTES + run.body.length
     this.isRead = isRead
@@ -133,7 +133,7 @@ export class Memtable<R extends Run> {
    * Files a record according to its state. Its range must not have another record with the same ID. `matchesIndex`
    * means that the record was just read from the index.
    */
-  put(record: TaskRecord<R>, isRead = false): void {
+  put(record: TaskRecord<R>, matchesIndex = false): void {
     if (!this.options.replicated) {
       this.live.set(record.id, record)
       return
@@ -141,16 +141,16 @@ export class Memtable<R extends Run> {
     if (record.slot < 0) record.outbox = this.rangeOf(record.id) !== record.range
     const records = this.#records(record.range)
     if (hasEnded(record)) {
-      this.#takeOut(records, record)
+      this.#unlink(records, record)
       record.gone = true
       records.ended.add(record)
-      this.#noteEnded(record, isRead)
+      this.#trackEnded(record, matchesIndex)
       return
     }
-    if (record.gone) this.#takeOut(records, record)
+    if (record.gone) this.#unlink(records, record)
     record.gone = false
     if (!records.live.has(record)) records.live.add(record)
-    if (isRead) this.prunes(record)
+    if (matchesIndex) this.markPrunable(record)
     if (isStaged(record.definition)) records.staged.add(record)
     if (record.outbox) {
       if (records.outbox.get(record.id) === undefined) this.#outboxCount++
@@ -166,17 +166,17 @@ export class Memtable<R extends Run> {
     }
     const records = this.#ranges.get(record.range)
     if (records === undefined) return
-    this.#takeOut(records, record)
+    this.#unlink(records, record)
     if (records.live.size === 0 && records.ended.size === 0) this.#ranges.delete(record.range)
   }
 
   /** Marks the record for pruning once all replicas have its changes. */
-  prunes(record: TaskRecord<R>): void {
+  markPrunable(record: TaskRecord<R>): void {
     if (!record.gone && record.isPrunable) this.#records(record.range).toPrune.add(record)
   }
 
   /** True if the record must not leave memory. */
-  holds(record: TaskRecord<R>): boolean {
+  mustRetain(record: TaskRecord<R>): boolean {
     if (!this.options.replicated) return false
     if (record.gone) return record.endedEntry?.isRead !== true
     return record.outbox || isStaged(record.definition)
@@ -185,7 +185,7 @@ export class Memtable<R extends Run> {
   /** Returns the timestamp of the record's entry in the due-time index. */
   dueOf(record: TaskRecord<R>): number {
     if (!this.options.replicated) return record.dueAt
-    if (hasEnded(record)) return endOf(record) + this.options.endedKeepMs
+    if (hasEnded(record)) return endTimeOf(record) + this.options.endedKeepMs
     return record.outbox ? 0 : record.dueAt
   }
 
@@ -210,7 +210,7 @@ export class Memtable<R extends Run> {
   }
 
   /** Removes the record from the finished or the live collections, depending on `record.gone`. */
-  #takeOut(records: RangeRecords<R>, record: TaskRecord<R>): void {
+  #unlink(records: RangeRecords<R>, record: TaskRecord<R>): void {
     if (!(record.gone ? records.ended : records.live).delete(record)) return
     const { id } = record
     if (record.gone) {
@@ -228,8 +228,8 @@ export class Memtable<R extends Run> {
     } else this.live.delete(id)
   }
 
-  #noteEnded(record: TaskRecord<R>, isRead: boolean): void {
-    const entry = new Ended(record, isRead)
+  #trackEnded(record: TaskRecord<R>, isRead: boolean): void {
+    const entry = new EndedRecordEntry(record, isRead)
     record.endedEntry = entry
     this.#ended.add(entry)
     this.endedBytes += entry.bytes
@@ -303,7 +303,7 @@ function outboxKey(range: number, id: string): string {
 }
 
 /** Derives the end time from the record's own fields, so that all replicas agree on it. */
-function endOf(record: TaskRecord): number {
+function endTimeOf(record: TaskRecord): number {
   // Hybrid logical clock values are in microseconds.
   const stamp = Math.max(record.hlc, record.cancelVersion?.hlc ?? NOT_YET) / 1000
   let at = Math.max(record.life, Math.floor(stamp))
@@ -315,7 +315,7 @@ function endOf(record: TaskRecord): number {
 // them, because that segment's flush must write them. Each group is an intrusive doubly linked list, so removal is O(1)
 // and creates no garbage.
 
-export class UnspilledRecords<R extends Run> {
+export class UnflushedRecords<R extends Run> {
   readonly #heads = new Map<number, TaskRecord<R>>()
 
   /** Adds the record to this segment's list, unless it is already listed for the same or an older segment. */
@@ -324,28 +324,28 @@ export class UnspilledRecords<R extends Run> {
     this.remove(record)
     const head = this.#heads.get(segment)
     record.segment = segment
-    record.unspilledNext = head
-    if (head !== undefined) head.unspilledPrev = record
+    record.unflushedNext = head
+    if (head !== undefined) head.unflushedPrev = record
     this.#heads.set(segment, record)
   }
 
   remove(record: TaskRecord<R>): void {
     if (record.segment === 0) return
-    const { unspilledPrev, unspilledNext } = record
-    if (unspilledPrev !== undefined) unspilledPrev.unspilledNext = unspilledNext
+    const { unflushedPrev: unspilledPrev, unflushedNext: unspilledNext } = record
+    if (unspilledPrev !== undefined) unspilledPrev.unflushedNext = unspilledNext
     else if (unspilledNext !== undefined) this.#heads.set(record.segment, unspilledNext)
     else this.#heads.delete(record.segment)
-    if (unspilledNext !== undefined) unspilledNext.unspilledPrev = unspilledPrev
+    if (unspilledNext !== undefined) unspilledNext.unflushedPrev = unspilledPrev
     record.segment = 0
-    record.unspilledPrev = undefined
-    record.unspilledNext = undefined
+    record.unflushedPrev = undefined
+    record.unflushedNext = undefined
   }
 
   /** The records of the oldest segment. */
   listOf(segment: number): TaskRecord<R>[] {
     for (const other of this.#heads.keys()) invariant(other >= segment, 'segments are spilled oldest first')
     const records: TaskRecord<R>[] = []
-    for (let at = this.#heads.get(segment); at !== undefined; at = at.unspilledNext) records.push(at)
+    for (let at = this.#heads.get(segment); at !== undefined; at = at.unflushedNext) records.push(at)
     return records
   }
 }

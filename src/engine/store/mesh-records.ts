@@ -4,19 +4,19 @@
  * operation is journaled first.
  */
 
-import { invariant, isPassing, storeFailed } from '../../errors.ts'
-import { ByteReader, CopyBuffers, readable } from '../../lib/bytes.ts'
+import { invariant, isTransientStoreError, storeFailed } from '../../errors.ts'
+import { ByteReader, CopyBuffers, tryDecode } from '../../lib/bytes.ts'
 import {
   type Change,
   changeIdOf,
   definesTask,
   readChange,
-  readMade,
+  readCreation,
   type Update,
 } from '../../model/task/change.ts'
 import type { Definition } from '../../model/task/definition.ts'
 import { requestNumberOf } from '../../model/task/derived-ids.ts'
-import { takeRun } from '../../model/task/merge.ts'
+import { mergeRun } from '../../model/task/merge.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import { NO_BYTES, Run, type TaskRecord } from '../../model/task/record.ts'
 import { isStaged } from '../../model/task/staged.ts'
@@ -34,13 +34,13 @@ import { encodeState } from '../../protocols/replication/state-codec.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import { DeferredChanges, type DeferredTask, FinishedRuns, idsOf } from './deferred-changes.ts'
 import { Drafts, type DraftsHost } from './drafts.ts'
-import { type Applied, ENDED_RUNS_MAX, Fold, learnRequests } from './fold.ts'
-import type { History, HistoryOptions } from './history/ended-runs.ts'
+import { type Applied, ChangeApplier, ENDED_RUNS_MAX, recordRequests } from './fold.ts'
+import type { RecentResults, RecentResultsOptions } from './history/ended-runs.ts'
 import type { IndexReader } from './index-reader.ts'
 import type { Journal } from './journal.ts'
 import { ENTRY } from './journal-blob.ts'
-import type { Memtable, UnspilledRecords } from './memtable.ts'
-import { decodeExtras, learnExtras, type MeshRequests } from './mesh-request-log.ts'
+import type { Memtable, UnflushedRecords } from './memtable.ts'
+import { decodeExtras, type MeshRequestLog, recordCopiedRequests } from './mesh-request-log.ts'
 import type { Identity } from './meta.ts'
 import type { MeshChanges } from './own-changes.ts'
 import { canonical, decodeCopy, encodeCopy, headOf } from './record-codec.ts'
@@ -50,7 +50,7 @@ interface MeshRecordsOptions {
   readonly requestWindowMs: number
   readonly endedKeepMs: number
   readonly endedBytesMax: number
-  readonly history: HistoryOptions
+  readonly history: RecentResultsOptions
 }
 
 /** Callbacks through which the store notifies the engine of replicated changes. */
@@ -96,9 +96,9 @@ interface MeshRecordsParts<R extends Run> {
   readonly memory: Memtable<R>
   readonly identity: Identity
   readonly changes: MeshChanges
-  readonly requests: MeshRequests
-  readonly history: History
-  readonly unspilled: UnspilledRecords<R>
+  readonly requests: MeshRequestLog
+  readonly history: RecentResults
+  readonly unflushed: UnflushedRecords<R>
   readonly clearing: RangeClearing
   readonly reader: IndexReader<R>
   readonly clock: Clock
@@ -108,28 +108,28 @@ interface MeshRecordsParts<R extends Run> {
 }
 
 /** The interval between sweeps for expired finished records, as a fraction of their retention time. */
-const SWEEP_SHARE = 1 / 1000
+const SWEEP_INTERVAL_FRACTION = 1 / 1000
 /**
  * Deferred changes older than this may be applied. They belong to long-lived tasks and would otherwise fill the memory.
  */
-const WAIT_MS = 1000
+const DEFER_MS_MIN = 1000
 /**
  * A range's deferred changes are applied once the oldest has waited this long. A longer wait means fewer, larger
  * batches.
  */
-const WAIT_MS_MAX = 1500
+const DEFER_MS_MAX = 1500
 /**
  * A batch of overdue changes is filled up to this size with newer ones. A larger batch saves disk reads but delays due
  * runs.
  */
-const EARLY_MAX = 64
+const APPLY_BATCH_CHANGES = 64
 /**
  * How often the runs of deferred, finished tasks are decoded. Waiting saves work, because only a handler's newest runs
  * are retained.
  */
-const SETTLE_MS = 1000
+const HISTORY_DECODE_INTERVAL_MS = 1000
 /** Beyond this size no more changes are deferred, and waiting ones are applied. */
-const BYTES_MAX = 64 * 1024 * 1024
+const DEFERRED_BYTES_MAX = 64 * 1024 * 1024
 /** A cancel is retained for this many request windows after the creation. The excess covers the detection of a partition. */
 const RETRY_WINDOWS = 1.5
 const ALL = Number.POSITIVE_INFINITY
@@ -138,7 +138,7 @@ const NONE = Number.NEGATIVE_INFINITY
 export class MeshRecords<R extends Run> implements ReplicaRecords {
   readonly #options: MeshRecordsOptions
   readonly #parts: MeshRecordsParts<R>
-  readonly #fold: Fold<R>
+  readonly #applier: ChangeApplier<R>
   readonly drafts: Drafts<R>
   readonly #actors: Actors
   readonly #makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
@@ -153,19 +153,26 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   readonly #applying = new Map<number, Promise<void>>()
   /** For each range, the latest version vector that all replicas are known to cover. */
   readonly #stable = new Map<number, VersionVector>()
-  readonly #withKeptEnds = new Set<number>()
-  #settleAt = NONE
+  readonly #rangesWithRetainedEnds = new Set<number>()
+  #nextHistoryDecodeAt = NONE
   #sweptAt = NONE
   #isStopped = false
 
   constructor(options: MeshRecordsOptions, parts: MeshRecordsParts<R>) {
     this.#options = options
     this.#parts = parts
-    const { memory, unspilled, history, requests, identity, host } = parts
+    const { memory, unflushed: unspilled, history, requests, identity, host } = parts
     this.#actors = identity.startIds
     this.#makeRun = host.makeRun.bind(host)
     const actors = this.#actors
-    this.#fold = new Fold<R>({ memory, unspilled, history, requests, actors, makeRun: this.#makeRun })
+    this.#applier = new ChangeApplier<R>({
+      memory,
+      unflushed: unspilled,
+      history,
+      requests,
+      actors,
+      makeRun: this.#makeRun,
+    })
     this.drafts = new Drafts(memory, actors, host)
     requests.proposed = this.drafts
     this.#finishedRuns = new FinishedRuns(history, actors.learning, options.history.completedMax)
@@ -188,7 +195,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       if (error === undefined) {
         done()
         host.requestTurnEnd()
-      } else if (isPassing(error)) this.afterSync(done)
+      } else if (isTransientStoreError(error)) this.afterSync(done)
     })
   }
 
@@ -210,7 +217,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   /** Journals and applies the changes of a committed proposal. */
   publish(range: number, { actor, n, bytes }: ChangeBatch): void {
     const { journal } = this.#parts
-    journal.beginOther(range, n, this.#actors.startIdOf(actor), ENTRY.remoteBatch).bytes(bytes)
+    journal.beginRemote(range, n, this.#actors.startIdOf(actor), ENTRY.remoteBatch).bytes(bytes)
     journal.endEntry()
     const reader = new ByteReader(bytes)
     const now = this.#parts.clock.now()
@@ -219,15 +226,15 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       const known = own?.definitions[next - own.n]
       // The memtable remembers the range, and need not hash the id again.
       if (known !== undefined) this.#parts.memory.rangeOf(known.id, known.range)
-      this.#publish(range, actor, next, this.#read(reader.lenBytes(bytes.length), known), now)
+      this.#publish(range, actor, next, this.#decodeChange(reader.lenBytes(bytes.length), known), now)
     }
   }
 
   #publish(range: number, actor: number, n: number, change: Change, now: number): void {
     const { journal, history, host } = this.#parts
-    const { pastCount } = history
-    const applied = this.#fold.change(range, actor, n, change, now)
-    const { record, before, ended, forgotten } = this.#markUnspilled(applied, journal.segment)
+    const { historyRunCount: pastCount } = history
+    const applied = this.#applier.change(range, actor, n, change, now)
+    const { record, before, ended, forgotten } = this.#markUnflushed(applied, journal.segment)
     const draft = this.drafts.published(range, change.id, n)
     if (record === undefined) return
     const isNew = change.definition !== undefined && record.rev === 1
@@ -238,24 +245,24 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       forgotten,
       change,
       isNew,
-      hasPastRun: history.pastCount > pastCount,
+      hasPastRun: history.historyRunCount > pastCount,
       draft,
     })
   }
 
   /** Inserts a new record into the memtable, before its creation is journaled. */
   place(record: TaskRecord<R>): void {
-    this.#fold.replace(record)
+    this.#applier.replace(record)
   }
 
   created(record: TaskRecord<R>): void {
     const { caller, madeAt } = record.definition
-    this.#learn(record, caller, requestNumberOf(record.definition, record.outbox), madeAt, undefined)
+    this.#recordRequest(record, caller, requestNumberOf(record.definition, record.outbox), madeAt, undefined)
   }
 
   updated(record: TaskRecord<R>, { request }: Update<R>): void {
     if (request === undefined) return
-    this.#learn(record, request.caller, request.n, this.#parts.clock.now(), request.answer)
+    this.#recordRequest(record, request.caller, request.n, this.#parts.clock.now(), request.answer)
   }
 
   /**
@@ -271,7 +278,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
         run.n = n
       } else {
         const options = { actor, n, range, makeRun: this.#makeRun, compareActors: this.#actors.compare }
-        takeRun(record, run, record.version, options)
+        mergeRun(record, run, record.version, options)
       }
     }
     record.ended = true
@@ -291,28 +298,28 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
    * written. As on a standalone node, the end is journaled without a schedule position, which replay interprets as a
    * deletion.
    */
-  isOverAtOnce(record: TaskRecord<R>): boolean {
+  canDropImmediately(record: TaskRecord<R>): boolean {
     const { range, id, definition, pastDots, kept } = record
     if (definition.recurring || kept.length > 0 || pastDots.length > 0) return false
-    if (record.gone || record.timesVersion !== undefined || record.hasAskedRun) return false
+    if (record.gone || record.timesVersion !== undefined || record.hasOpenRequestedRun) return false
     return this.#parts.changes.isOnlyWriter(record) && !this.#hasDeferredOf(range, id)
   }
 
   /** Drops a record that passed `canDropImmediately`, after its end was journaled. */
-  over(record: TaskRecord<R>, run: R): void {
+  dropFinished(record: TaskRecord<R>, run: R): void {
     run.n = record.dotN
     record.ended = true
-    this.#fold.drop(record, this.#parts.journal.segment)
+    this.#applier.drop(record, this.#parts.journal.segment)
     this.#parts.host.dropped?.(record.range, record.life)
   }
 
   closed(record: TaskRecord<R>): void {
     record.raiseClosed()
     record.pruneOldest(ENDED_RUNS_MAX)
-    if (record.tenure === undefined) this.#parts.memory.prunes(record)
+    if (record.tenure === undefined) this.#parts.memory.markPrunable(record)
   }
 
-  #learn(
+  #recordRequest(
     { range, dotActor: actor, dotN: n }: TaskRecord<R>,
     caller: string,
     number: number,
@@ -335,24 +342,27 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
    */
   apply(range: number, actor: number, n: number, bytes: Uint8Array): void {
     const { journal } = this.#parts
-    const change = this.#read(bytes)
-    const out = journal.beginOther(range, n, this.#actors.startIdOf(actor))
+    const change = this.#decodeChange(bytes)
+    const out = journal.beginRemote(range, n, this.#actors.startIdOf(actor))
     out.bytes(bytes)
     journal.endEntry()
 
-    this.#report(range, change, this.#change(range, actor, n, change, journal.segment), journal.segment)
+    this.#report(range, change, this.#applyChange(range, actor, n, change, journal.segment), journal.segment)
   }
 
   /** Remembers the requests of a change that is never applied. Throws CorruptBytes. */
-  #learnRequests(range: number, actor: number, n: number, bytes: Uint8Array): void {
+  #recordRequestsOf(range: number, actor: number, n: number, bytes: Uint8Array): void {
     const { requests, memory, clock } = this.#parts
-    const change = this.#read(bytes)
-    learnRequests(requests, change, { range, actor, n }, memory.isOutbox(range, change.id), clock.now())
+    const change = this.#decodeChange(bytes)
+    recordRequests(requests, change, { range, actor, n }, memory.isOutbox(range, change.id), clock.now())
   }
 
-  #change(range: number, actor: number, n: number, change: Change, segment: number): Applied<R> {
+  #applyChange(range: number, actor: number, n: number, change: Change, segment: number): Applied<R> {
     this.drafts.changedElsewhere(range, change.id)
-    return this.#markUnspilled(this.#fold.change(range, actor, n, change, this.#parts.clock.now()), segment)
+    return this.#markUnflushed(
+      this.#applier.change(range, actor, n, change, this.#parts.clock.now()),
+      segment,
+    )
   }
 
   /** Notifies the host of an applied change, and of the record that the change reinstates. */
@@ -360,20 +370,20 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { host, history } = this.#parts
     // The merge ignores the runs of a superseded generation, so only other replicas have them in their history.
     if (applied.record === undefined && change.runs.some(({ state }) => isRunEnd(state)))
-      history.past?.incomplete(range)
+      history.runHistory?.onIncomplete(range)
     host.applied?.(applied)
-    const reinstated = applied.record?.outbox === false ? this.#fold.reinstate(range, change) : undefined
+    const reinstated = applied.record?.outbox === false ? this.#applier.reinstate(range, change) : undefined
     if (reinstated === undefined) return
-    this.#markUnspilled(reinstated, segment)
+    this.#markUnflushed(reinstated, segment)
     host.applied?.(reinstated)
   }
 
-  #read(bytes: Uint8Array, known?: Definition): Change {
+  #decodeChange(bytes: Uint8Array, known?: Definition): Change {
     // Copy the definition and the results. The record references these bytes, and would otherwise keep the whole frame
     // in memory.
     const isCopied = known === undefined && definesTask(bytes)
     const change: Change = readChange(
-      new ByteReader(isCopied ? this.#copies.of(bytes) : bytes),
+      new ByteReader(isCopied ? this.#copies.copy(bytes) : bytes),
       this.#actors.learning,
       known,
     )
@@ -383,7 +393,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   /** Returns and clears the flag that says that the range's replicas must compare their records (Fold.recreated). */
   takeRecreated(range: number): boolean {
-    return this.#fold.recreated.delete(range)
+    return this.#applier.recreated.delete(range)
   }
 
   /** Journals a copied record and merges it into the local record. Throws CorruptBytes without changing anything. */
@@ -391,16 +401,16 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { journal, host } = this.#parts
     const record = decodeCopy<R>(bytes, range, this.#makeRun, this.#actors)
     const known = this.#parts.memory.find(range, record.id)
-    if (known !== undefined && this.#fold.prefers(known, record, copy?.sender)) return
+    if (known !== undefined && this.#applier.prefers(known, record, copy?.sender)) return
     if (!record.dots.every(({ actor, n }) => known?.includes(actor, n)))
       this.drafts.changedElsewhere(range, record.id)
     journal.append(ENTRY.record, range, bytes)
-    const applied = this.#markUnspilled(this.#fold.record(record, copy?.receiver), journal.segment)
+    const applied = this.#markUnflushed(this.#applier.record(record, copy?.receiver), journal.segment)
     host.applied?.({ ...applied, copy })
   }
 
-  #markUnspilled(applied: Applied<R>, segment: number): Applied<R> {
-    if (applied.record !== undefined) this.#parts.unspilled.add(applied.record, segment)
+  #markUnflushed(applied: Applied<R>, segment: number): Applied<R> {
+    if (applied.record !== undefined) this.#parts.unflushed.add(applied.record, segment)
     return applied
   }
 
@@ -409,9 +419,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { journal, requests, clock } = this.#parts
     const extras = decodeExtras(range, bytes, this.#actors)
     journal.append(ENTRY.extras, range, bytes)
-    learnExtras(requests, extras, clock.now())
+    recordCopiedRequests(requests, extras, clock.now())
     // The requests arrive with the last chunk of the copy, so the run history can be fetched now.
-    this.#parts.history.past?.incomplete(range)
+    this.#parts.history.runHistory?.onIncomplete(range)
   }
 
   // --- deferred changes
@@ -426,12 +436,12 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   mayDefer(): boolean {
-    return this.#deferred.bytes <= BYTES_MAX
+    return this.#deferred.bytes <= DEFERRED_BYTES_MAX
   }
 
   defer(range: number, { actor, n, count, bytes }: ChangeBatch): void {
     const { journal, clock } = this.#parts
-    journal.beginOther(range, n, this.#actors.startIdOf(actor), ENTRY.remoteBatch).bytes(bytes)
+    journal.beginRemote(range, n, this.#actors.startIdOf(actor), ENTRY.remoteBatch).bytes(bytes)
     journal.endEntry()
     this.#deferred.add(range, { actor, n, count, bytes, segment: journal.segment, at: clock.monotonic() })
   }
@@ -448,16 +458,16 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
    * Applies overdue deferred changes. Call this every second, and more often while changes arrive, because a large
    * batch would delay due runs.
    */
-  applyOld(): void {
+  applyOverdue(): void {
     const now = this.#parts.clock.monotonic()
-    if (now >= this.#settleAt) {
-      this.#settleAt = now + SETTLE_MS
+    if (now >= this.#nextHistoryDecodeAt) {
+      this.#nextHistoryDecodeAt = now + HISTORY_DECODE_INTERVAL_MS
       this.#finishedRuns.addToHistory()
     }
-    const late = this.mayDefer() ? now - WAIT_MS_MAX : now
-    for (const range of this.#deferred.old(late, NONE)) {
-      const early = Math.min(now - WAIT_MS, this.#deferred.cameAt(range, EARLY_MAX))
-      this.#beginToApply(range, Math.max(late, early), NONE)
+    const late = this.mayDefer() ? now - DEFER_MS_MAX : now
+    for (const range of this.#deferred.overdueRanges(late, NONE)) {
+      const early = Math.min(now - DEFER_MS_MIN, this.#deferred.arrivalTimeOf(range, APPLY_BATCH_CHANGES))
+      this.#startApplying(range, Math.max(late, early), NONE)
     }
   }
 
@@ -466,11 +476,11 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
    */
   isSegmentApplied(segment: number): boolean {
     this.#finishedRuns.addToHistory()
-    for (const range of this.#deferred.old(NONE, segment)) this.#beginToApply(range, NONE, segment)
-    return this.#deferred.old(NONE, segment).length === 0
+    for (const range of this.#deferred.overdueRanges(NONE, segment)) this.#startApplying(range, NONE, segment)
+    return this.#deferred.overdueRanges(NONE, segment).length === 0
   }
 
-  #beginToApply(range: number, before: number, segment: number): void {
+  #startApplying(range: number, before: number, segment: number): void {
     const { host } = this.#parts
     if (this.#applying.has(range)) return
     this.applyDue(range, before, segment)?.then(
@@ -485,8 +495,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
    */
   applyDue(range: number, before = this.#parts.clock.monotonic(), segment = NONE): Promise<void> | undefined {
     if (this.#finishedRuns.has(range)) this.#finishedRuns.addToHistory()
-    const making = this.#applying.get(range)
-    if (making !== undefined) return making.then(() => this.applyDue(range, before, segment))
+    const pending = this.#applying.get(range)
+    if (pending !== undefined) return pending.then(() => this.applyDue(range, before, segment))
     this.#skipStaged(range)
     const due = this.#deferred.of(range).filter(each => each.at <= before || each.segment <= segment)
     if (due.length === 0) return undefined
@@ -496,17 +506,17 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       this.#applyFirst(range, due.length)
       return undefined
     }
-    const late = loading.then(() => this.#applyRead(range, ids)).finally(() => this.#applying.delete(range))
+    const late = loading.then(() => this.#applyLoaded(range, ids)).finally(() => this.#applying.delete(range))
     this.#applying.set(range, late)
     return late.then(() => this.applyDue(range, before, segment))
   }
 
   #skipStaged(range: number): void {
-    readable(() => this.#deferred.skipStaged(range, id => !this.hasRecord(range, id)))
+    tryDecode(() => this.#deferred.skipStaged(range, id => !this.hasRecord(range, id)))
   }
 
   /** Applies the changes whose records were just loaded. The queue may have changed during the read. */
-  #applyRead(range: number, ids: ReadonlySet<string>): void {
+  #applyLoaded(range: number, ids: ReadonlySet<string>): void {
     const waiting = this.#deferred.of(range)
     const end = waiting.findIndex(each => !idsOf(each).every(id => ids.has(id)))
     this.#applyFirst(range, end < 0 ? waiting.length : end)
@@ -516,8 +526,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { host } = this.#parts
     for (const deferred of this.#deferred.take(range, count)) {
       for (const { actor, n, bytes } of changesOf(deferred)) {
-        const change = readable(() => this.#read(bytes))
-        const applied = change && readable(() => this.#change(range, actor, n, change, deferred.segment))
+        const change = tryDecode(() => this.#decodeChange(bytes))
+        const applied =
+          change && tryDecode(() => this.#applyChange(range, actor, n, change, deferred.segment))
         if (change === undefined || applied === undefined) host.unreadable?.(range, actor, n)
         else this.#report(range, change, applied, deferred.segment)
       }
@@ -535,9 +546,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.#stable.set(range, vector)
     if (this.#deferred.has(range) && !this.#applying.has(range)) {
       this.#skipStaged(range)
-      const isNew = (id: string): boolean => reader.isNowhere(range, id)
+      const isNew = (id: string): boolean => reader.isKnownAbsent(range, id)
       // An unreadable change is noticed when it is applied.
-      const passed = readable(() => this.#deferred.takeFinished(range, vector, isNew)) ?? []
+      const passed = tryDecode(() => this.#deferred.takeFinished(range, vector, isNew)) ?? []
       let lifeMax = NONE
       const now = this.#parts.clock.now()
       for (const task of passed) lifeMax = Math.max(lifeMax, this.#finish(task, now))
@@ -548,11 +559,11 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   /** Records the request and the run of a finished task, and returns the task's generation. */
   #finish(task: DeferredTask, now: number): number {
-    const read = readable(() => readMade(task.made()))
+    const read = tryDecode(() => readCreation(task.readCreation()))
     // The task has finished on every replica, so unreadable details can be ignored.
     if (read === undefined) return NONE
     const { life, request } = read
-    const dot = { range: task.range, actor: task.madeIn?.actor as number, n: task.madeN }
+    const dot = { range: task.range, actor: task.creationBatch?.actor as number, n: task.creationN }
     this.#parts.requests.learn(request.caller, request.n, request.madeAt, undefined, dot)
     this.#finishedRuns.add(task, request.name, now)
     return life
@@ -567,12 +578,12 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.#finishedRuns.addToHistory()
     for (const deferred of this.#deferred.take(range, ALL))
       for (const { actor, n, bytes } of changesOf(deferred))
-        readable(() => this.#learnRequests(range, actor, n, bytes))
+        tryDecode(() => this.#recordRequestsOf(range, actor, n, bytes))
     this.#stable.delete(range)
     journal.append(ENTRY.recordsDeleted, range)
-    history.past?.deleted(range)
+    history.runHistory?.onRangeDeleted(range)
     clearing.add(range)
-    for (const record of this.#fold.deleteRange(range)) host.evicted(record)
+    for (const record of this.#applier.deleteRange(range)) host.evicted(record)
   }
 
   /** Drops a record because a range copy shows that its task has finished. */
@@ -594,7 +605,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     out.ascii(record.id)
     out.f64(record.life)
     journal.endEntry()
-    this.#fold.drop(record, journal.segment)
+    this.#applier.drop(record, journal.segment)
   }
 
   /**
@@ -618,7 +629,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
         mayBeRevived(record, retriableSince) ||
         ((record.cancelled || isChild) && host.keepsEnds?.() === true)
       ) {
-        this.#withKeptEnds.add(range)
+        this.#rangesWithRetainedEnds.add(range)
         continue
       }
       this.#drop(record)
@@ -643,22 +654,22 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   sweepEnded(now: number): void {
     const { memory } = this.#parts
     const { endedKeepMs, endedBytesMax } = this.#options
-    this.#dropKeptEnds()
+    this.#dropRetainedEnds()
     if (memory.endedBytes > endedBytesMax) {
       for (const { record } of memory.ended()) {
         if (memory.endedBytes <= endedBytesMax) break
         this.#dropEarly(record)
       }
     }
-    if (now >= this.#sweptAt && now - this.#sweptAt < endedKeepMs * SWEEP_SHARE) return
+    if (now >= this.#sweptAt && now - this.#sweptAt < endedKeepMs * SWEEP_INTERVAL_FRACTION) return
     this.#sweptAt = now
     for (const { record, endAt } of memory.ended()) if (endAt + endedKeepMs <= now) this.#dropEarly(record)
   }
 
-  #dropKeptEnds(): void {
-    if (this.#withKeptEnds.size === 0 || this.#parts.host.keepsEnds?.() === true) return
-    for (const range of [...this.#withKeptEnds]) {
-      this.#withKeptEnds.delete(range)
+  #dropRetainedEnds(): void {
+    if (this.#rangesWithRetainedEnds.size === 0 || this.#parts.host.keepsEnds?.() === true) return
+    for (const range of [...this.#rangesWithRetainedEnds]) {
+      this.#rangesWithRetainedEnds.delete(range)
       const stable = this.#stable.get(range)
       if (stable !== undefined) this.#dropStable(range, stable)
     }
@@ -780,7 +791,7 @@ function mayBeRevived({ cancelled, definition }: TaskRecord, retriableSince: num
 }
 
 function isCovered({ pastDots, dotActor, dotN }: TaskRecord, vector: VersionVector): boolean {
-  if (dotActor >= 0 && vector.cleanOf(dotActor) < dotN) return false
+  if (dotActor >= 0 && vector.contiguousOf(dotActor) < dotN) return false
   return pastDots.length === 0 || vector.coversAll(pastDots)
 }
 

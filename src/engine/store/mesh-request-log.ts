@@ -9,7 +9,7 @@
  */
 
 import { ByteReader, ByteWriter, CorruptBytes, readCount, readHex, writeHex } from '../../lib/bytes.ts'
-import { openJson, sealJson } from '../../lib/checksum.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
 import { RecentMap } from '../../lib/fast-maps.ts'
 import { CALLER_BYTES } from '../../model/task/definition.ts'
 import { type Actors, START_ID_BYTES } from '../../model/task/versions.ts'
@@ -23,7 +23,7 @@ import {
   type RequestDot,
   RequestLog,
   type Requests,
-  tooOld,
+  tooOldError,
 } from './request-log.ts'
 
 interface RememberedRequest {
@@ -48,19 +48,19 @@ interface MeshClientSession {
 }
 
 /** The stored form of a request. The dot is [range, actor, n]. */
-type Stored = [n: number, at: number, answer: string | null, dot: [number, number, number] | null]
+type StoredRequest = [n: number, at: number, answer: string | null, dot: [number, number, number] | null]
 type StoredSpan = [from: number, to: number, at: number, range: number, actor: number, dotN: number]
 type StoredCaller = [
   name: string,
   mark: number,
   forgotten: number,
   seenAt: number,
-  entries: Stored[],
+  entries: StoredRequest[],
   /** Older versions do not write this element. */
   spans?: StoredSpan[],
 ]
 
-const ANSWER_BYTES_MAX = 4096
+const RESPONSE_BYTES_MAX = 4096
 /** A range copy with a longer span is rejected as corrupt. */
 const SPAN_MAX = 1_000_000
 /** Format 2 has one request in each entry. */
@@ -70,19 +70,19 @@ const EXTRA_BYTES_MIN = CALLER_BYTES + START_ID_BYTES + 11
 /** A range copy includes the watermarks of this many most recently seen callers. */
 const MARKS_MAX = 10_000
 const MARK_BYTES_MIN = CALLER_BYTES + 1
-const REQUESTS_BYTES_MAX = EXTRAS_BYTES_MAX - MARKS_MAX * (CALLER_BYTES + 10) - 2 * ANSWER_BYTES_MAX
+const REQUESTS_BYTES_MAX = EXTRAS_BYTES_MAX - MARKS_MAX * (CALLER_BYTES + 10) - 2 * RESPONSE_BYTES_MAX
 
-export class MeshRequests implements Requests {
+export class MeshRequestLog implements Requests {
   readonly #windowMs: number
   readonly #callers = new RecentMap<string, MeshClientSession>()
   /** The requests recorded since the last flush. */
   #unstored: RememberedRequest[] = []
   #unstoredSpans: Array<{ readonly caller: MeshClientSession; readonly span: RequestSpan }> = []
-  #touched = new Set<MeshClientSession>()
+  #dirtyCallers = new Set<MeshClientSession>()
   /** Values on disk, oldest first. */
   #values: Array<{ readonly seq: number; readonly newestAt: number }> = []
   /** The request log from before the store joined a mesh. */
-  #alone: { readonly log: RequestLog; readonly until: number } | undefined
+  #standaloneLog: { readonly log: RequestLog; readonly until: number } | undefined
   #sweptAt = Number.NEGATIVE_INFINITY
   /** Requests whose strict changes are proposed. They are known to `find`, and are neither stored nor copied. */
   proposed: { request(caller: string, n: number): KnownRequest | undefined } | undefined
@@ -97,7 +97,7 @@ export class MeshRequests implements Requests {
     const known = this.#caller(caller, now)
     if (mark <= known.mark) return
     known.mark = mark
-    this.#touched.add(known)
+    this.#dirtyCallers.add(known)
     known.spans.dropBelow(mark)
     // Numbers are nearly in order: the few that are skipped here expire by age.
     for (const n of known.entries.keys()) {
@@ -111,8 +111,8 @@ export class MeshRequests implements Requests {
     if (entry !== undefined) return entry
     const known = this.#callers.get(caller)
     const isForgotten = known !== undefined && (n < known.mark || n <= known.forgotten)
-    if (isForgotten || madeAt < now - this.#windowMs) throw tooOld(caller, n, this.#windowMs)
-    if (this.#alone !== undefined) this.#alone.log.find(caller, n, madeAt, now)
+    if (isForgotten || madeAt < now - this.#windowMs) throw tooOldError(caller, n, this.#windowMs)
+    if (this.#standaloneLog !== undefined) this.#standaloneLog.log.find(caller, n, madeAt, now)
     return undefined
   }
 
@@ -127,13 +127,13 @@ export class MeshRequests implements Requests {
     entry.dot = entry.repeated.dot
     entry.repeated = undefined
     this.#unstored.push(entry)
-    this.#touched.add(known)
+    this.#dirtyCallers.add(known)
     return entry
   }
 
   peek(caller: string, n: number): KnownRequest | undefined {
     const known = this.#callers.get(caller)
-    return entryOf(known, n) ?? plainOf(known, n) ?? this.#alone?.log.peek(caller, n)
+    return entryOf(known, n) ?? findInSpans(known, n) ?? this.#standaloneLog?.log.peek(caller, n)
   }
 
   add(caller: string, from: number, to: number, now: number, answer?: string): void {
@@ -158,7 +158,7 @@ export class MeshRequests implements Requests {
     if (before === undefined) {
       const span = known.spans.find(n)
       if (answer === undefined && (span === undefined ? dot !== undefined : !isRepetition(span, dot))) {
-        if (span === undefined) this.#learnPlain(known, n, at, dot as RequestDot)
+        if (span === undefined) this.#addToSpan(known, n, at, dot as RequestDot)
         return
       }
       if (span !== undefined) {
@@ -179,21 +179,21 @@ export class MeshRequests implements Requests {
       known.entries.set(n, entry)
       this.#unstored.push(entry)
     }
-    this.#touched.add(known)
+    this.#dirtyCallers.add(known)
   }
 
-  #learnPlain(caller: MeshClientSession, n: number, at: number, dot: RequestDot): void {
+  #addToSpan(caller: MeshClientSession, n: number, at: number, dot: RequestDot): void {
     const span = caller.spans.add(n, at, dot)
     if (span === undefined) return
     this.#unstoredSpans.push({ caller, span })
-    this.#touched.add(caller)
+    this.#dirtyCallers.add(caller)
   }
 
   sweep(now: number): void {
     if (now - this.#sweptAt < this.#windowMs / 4 && now >= this.#sweptAt) return
     this.#sweptAt = now
     const before = now - this.#windowMs
-    const isCrowded = this.#callers.size > CALLERS_MAX
+    const hasTooManyCallers = this.#callers.size > CALLERS_MAX
     for (const [name, caller] of this.#callers) {
       for (const [n, { at }] of caller.entries) {
         if (at >= before) break
@@ -207,7 +207,7 @@ export class MeshRequests implements Requests {
       if (
         caller.entries.size === 0 &&
         caller.spans.isEmpty &&
-        (isCrowded || caller.seenAt < now - CALLER_WINDOWS * this.#windowMs)
+        (hasTooManyCallers || caller.seenAt < now - CALLER_WINDOWS * this.#windowMs)
       )
         this.#callers.delete(name)
     }
@@ -220,10 +220,10 @@ export class MeshRequests implements Requests {
     if (seq === 0) {
       const log = new RequestLog(this.#windowMs)
       log.decode(bytes)
-      this.#alone = { log, until: now + this.#windowMs }
+      this.#standaloneLog = { log, until: now + this.#windowMs }
       return
     }
-    const callers = openJson(bytes, "the store's list of requests", value => {
+    const callers = parseChecksummedJson(bytes, "the store's list of requests", value => {
       if (!Array.isArray(value) || !value.every(isStoredCaller))
         throw new TypeError('expected a list of callers')
       return value
@@ -250,7 +250,7 @@ export class MeshRequests implements Requests {
     // Everything read is on disk already.
     this.#unstored = []
     this.#unstoredSpans = []
-    this.#touched.clear()
+    this.#dirtyCallers.clear()
   }
 
   /**
@@ -261,14 +261,14 @@ export class MeshRequests implements Requests {
     const ops: StoreOp[] = []
     const byCaller = new Map<
       MeshClientSession,
-      { readonly entries: Stored[]; readonly spans: StoredSpan[] }
+      { readonly entries: StoredRequest[]; readonly spans: StoredSpan[] }
     >()
-    for (const caller of this.#touched) byCaller.set(caller, { entries: [], spans: [] })
+    for (const caller of this.#dirtyCallers) byCaller.set(caller, { entries: [], spans: [] })
     for (const entry of this.#unstored) {
       const caller = this.#callers.get(entry.caller)
       if (caller?.entries.get(entry.n) !== entry) continue
       const { range, actor, n } = entry.dot ?? { range: 0, actor: 0, n: 0 }
-      const dot: Stored[3] = entry.dot === undefined ? null : [range, actor, n]
+      const dot: StoredRequest[3] = entry.dot === undefined ? null : [range, actor, n]
       byCaller.get(caller)?.entries.push([entry.n, entry.at, entry.answer ?? null, dot])
     }
     for (const { caller, span } of this.#unstoredSpans) {
@@ -279,14 +279,14 @@ export class MeshRequests implements Requests {
     }
     this.#unstored = []
     this.#unstoredSpans = []
-    this.#touched.clear()
+    this.#dirtyCallers.clear()
     if (byCaller.size > 0) {
       const stored = [...byCaller].map(
         ([{ name, mark, forgotten, seenAt }, { entries, spans }]): StoredCaller =>
           // biome-ignore format: one value
           [name, mark, forgotten, seenAt, entries, spans],
       )
-      ops.push({ type: 'put', key: requestsKey(seq), value: sealJson(stored) })
+      ops.push({ type: 'put', key: requestsKey(seq), value: toChecksummedJson(stored) })
       this.#values.push({ seq, newestAt: now })
     }
     // Callers are retained longer than their requests. If a caller has been active since, a newer value records which
@@ -295,8 +295,8 @@ export class MeshRequests implements Requests {
     for (const { seq: old, newestAt } of this.#values)
       if (newestAt < before) ops.push({ type: 'del', key: requestsKey(old) })
     this.#values = this.#values.filter(({ newestAt }) => newestAt >= before)
-    if (this.#alone !== undefined && this.#alone.until < now) {
-      this.#alone = undefined
+    if (this.#standaloneLog !== undefined && this.#standaloneLog.until < now) {
+      this.#standaloneLog = undefined
       ops.push({ type: 'del', key: REQUESTS_KEY })
     }
     return ops
@@ -306,7 +306,7 @@ export class MeshRequests implements Requests {
 
   /** Encodes a range's requests for a range copy. If they exceed the size limit, the oldest are omitted. */
   encodeExtras(range: number, actors: Actors): Uint8Array {
-    const requests: Extra[] = []
+    const requests: CopiedRequest[] = []
     for (const { name, entries, spans } of this.#callers.values()) {
       for (const { n, at, answer, dot } of entries.values())
         if (dot?.range === range) requests.push({ caller: name, n, count: 1, at, answer, dot })
@@ -369,7 +369,7 @@ function entryOf(caller: MeshClientSession | undefined, n: number): RememberedRe
   return caller === undefined || caller.entries.size === 0 ? undefined : caller.entries.get(n)
 }
 
-function plainOf(caller: MeshClientSession | undefined, n: number): KnownRequest | undefined {
+function findInSpans(caller: MeshClientSession | undefined, n: number): KnownRequest | undefined {
   const span = caller?.spans.find(n)
   return span && { answer: undefined, dot: dotOf(span, n) }
 }
@@ -403,7 +403,7 @@ function areNumbers(values: readonly unknown[]): boolean {
 /**
  * `count` consecutive requests in a range copy, starting at `n`. Their changes are consecutive too, starting at `dot`.
  */
-interface Extra {
+interface CopiedRequest {
   readonly caller: string
   readonly n: number
   readonly count: number
@@ -413,14 +413,14 @@ interface Extra {
 }
 
 /** The part of the request log that is sent with a range copy. */
-export interface Extras {
-  readonly requests: readonly Extra[]
+export interface CopiedRequests {
+  readonly requests: readonly CopiedRequest[]
   /** Each caller's watermark. The caller has received responses to all requests below it. */
   readonly marks: ReadonlyMap<string, number>
 }
 
 /** Throws CorruptBytes. */
-export function decodeExtras(range: number, bytes: Uint8Array, actors: Actors): Extras {
+export function decodeExtras(range: number, bytes: Uint8Array, actors: Actors): CopiedRequests {
   if (bytes.length > EXTRAS_BYTES_MAX) throw new CorruptBytes(`requests of ${bytes.length} bytes`)
   const reader = new ByteReader(bytes)
   const format = reader.u8()
@@ -430,7 +430,7 @@ export function decodeExtras(range: number, bytes: Uint8Array, actors: Actors): 
   for (let left = readCount(reader, EXTRAS_BYTES_MAX, MARK_BYTES_MIN); left > 0; left--)
     marks.set(readHex(reader, CALLER_BYTES), reader.varuint())
   const count = readCount(reader, EXTRAS_BYTES_MAX, EXTRA_BYTES_MIN)
-  const requests: Extra[] = []
+  const requests: CopiedRequest[] = []
   for (let i = 0; i < count; i++) {
     const caller = readHex(reader, CALLER_BYTES)
     const n = reader.varuint()
@@ -440,9 +440,9 @@ export function decodeExtras(range: number, bytes: Uint8Array, actors: Actors): 
     if (!Number.isFinite(at)) throw new CorruptBytes('a request without its instant')
     const dot = { range, actor: actors.learning.read(reader), n: reader.varuint() }
     if (dot.n === 0) throw new CorruptBytes('a dot without a number')
-    const hasAnswer = reader.u8()
-    if (hasAnswer > 1) throw new CorruptBytes(`unknown flags ${hasAnswer}`)
-    const answer = hasAnswer === 0 ? undefined : reader.utf8(ANSWER_BYTES_MAX)
+    const hasResponse = reader.u8()
+    if (hasResponse > 1) throw new CorruptBytes(`unknown flags ${hasResponse}`)
+    const answer = hasResponse === 0 ? undefined : reader.utf8(RESPONSE_BYTES_MAX)
     requests.push({ caller, n, count: length, at, dot, answer })
   }
   if (reader.remaining > 0) throw new CorruptBytes(`${reader.remaining} bytes follow requests`)
@@ -450,7 +450,11 @@ export function decodeExtras(range: number, bytes: Uint8Array, actors: Actors): 
 }
 
 /** Adds the requests from a range copy to the request log. */
-export function learnExtras(requests: Requests, { requests: known, marks }: Extras, now: number): void {
+export function recordCopiedRequests(
+  requests: Requests,
+  { requests: known, marks }: CopiedRequests,
+  now: number,
+): void {
   for (const { caller, n, count, at, answer, dot } of known)
     for (let i = 0; i < count; i++)
       requests.learn(caller, n + i, Math.min(at, now), answer, { ...dot, n: dot.n + i })
@@ -486,13 +490,13 @@ class RequestSpans {
   }
 
   find(n: number): RequestSpan | undefined {
-    const span = this.#spans[this.#before(n)]
+    const span = this.#spans[this.#indexAtOrBefore(n)]
     return span !== undefined && n <= span.to ? span : undefined
   }
 
   /** Adds a request that is in no span. Returns the span if it is a new one. */
   add(n: number, at: number, { range, actor, n: dotN }: RequestDot): RequestSpan | undefined {
-    const i = this.#before(n)
+    const i = this.#indexAtOrBefore(n)
     const last = this.#spans[i]
     const isNext =
       last !== undefined && !last.isClosed && last.to === n - 1 && last.dotN + n - last.from === dotN
@@ -508,14 +512,14 @@ class RequestSpans {
 
   /** Adds a span that was read from disk. */
   adopt(span: RequestSpan): void {
-    this.#spans.splice(this.#before(span.from) + 1, 0, span)
+    this.#spans.splice(this.#indexAtOrBefore(span.from) + 1, 0, span)
   }
 
   /** Removes the spans that match `isExpired`. Returns their highest request number, or -1. */
-  drop(isOver: (span: RequestSpan) => boolean): number {
+  drop(isExpired: (span: RequestSpan) => boolean): number {
     let highest = -1
     const left = this.#spans.filter(span => {
-      if (!isOver(span)) return true
+      if (!isExpired(span)) return true
       span.isClosed = true
       highest = Math.max(highest, span.to)
       return false
@@ -536,7 +540,7 @@ class RequestSpans {
   }
 
   /** The index of the last span that begins at `n` or before, or -1. */
-  #before(n: number): number {
+  #indexAtOrBefore(n: number): number {
     const spans = this.#spans
     let from = 0
     let to = spans.length

@@ -6,13 +6,21 @@
 
 import { CarillonError } from '../../errors.ts'
 import { CorruptBytes } from '../../lib/bytes.ts'
-import { openJson, sealJson } from '../../lib/checksum.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
 import { RANGES_MAX } from '../../lib/hash.ts'
 import { Actors, START_ID_BYTES } from '../../model/task/versions.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
 import { type Actor, STORE_ID_BYTES } from './journal-blob.ts'
-import { actorKey, allOf, END_KEY, META_KEY, numberOf, RENEWAL_KEY, SEATS_KEY } from './keys.ts'
+import {
+  actorKey,
+  keysWithPrefix,
+  META_KEY,
+  numberOf,
+  REGISTRATIONS_KEY,
+  RENEWAL_KEY,
+  SHUTDOWN_MARKER_KEY,
+} from './keys.ts'
 
 /** Format 2 added workflow steps to runs and extras to definitions. Data in format 1 is also valid in format 2. */
 const FORMAT = 2
@@ -49,13 +57,13 @@ export interface Identity {
   /** True if this startup created the store. */
   readonly fresh: boolean
   /** True if the previous process crashed or was killed instead of shutting down cleanly. */
-  readonly wasCut: boolean
+  readonly wasUncleanShutdown: boolean
   /** The clients that may still be running attempts from the previous boot. */
-  readonly seats: readonly StoredSeat[]
+  readonly registrations: readonly StoredRegistration[]
 }
 
 /** The persisted registration of a client that runs handlers (engine/dispatch/roll-call.ts). */
-export interface StoredSeat {
+export interface StoredRegistration {
   readonly worker: string
   readonly handlers: readonly string[]
 }
@@ -80,7 +88,7 @@ export async function startIdentity(
   const bytes = await store.get(META_KEY)
   const known = bytes === undefined ? undefined : decodeMeta(bytes)
   const replicated = options.replicated === true
-  if (known?.mesh === true && !replicated) throw meshStore()
+  if (known?.mesh === true && !replicated) throw meshStoreError()
   const renew = options.renew || (await store.get(RENEWAL_KEY)) !== undefined
   const id = known === undefined || renew ? hex(random.bytes(STORE_ID_BYTES)) : known.store
   const meta: Meta = {
@@ -91,10 +99,10 @@ export async function startIdentity(
     journalFrom: known?.journalFrom ?? 1,
     mesh: (known === undefined && replicated) || known?.mesh === true ? true : undefined,
   }
-  const [end, seats] = await store.getMany([END_KEY, SEATS_KEY])
+  const [end, seats] = await store.getMany([SHUTDOWN_MARKER_KEY, REGISTRATIONS_KEY])
   // Older versions do not update the marker, so it counts only if it names the previous boot.
-  const wasCut =
-    known !== undefined && end !== undefined && Buffer.from(end).toString() === openText(known.boot)
+  const wasUncleanShutdown =
+    known !== undefined && end !== undefined && Buffer.from(end).toString() === runningMarker(known.boot)
   const actors = await readActors(store)
   const startId = random.bytes(START_ID_BYTES)
   const actor: Actor = { index: actors.size, store: unhex(id), boot: meta.boot, startId }
@@ -104,7 +112,7 @@ export async function startIdentity(
     [
       { type: 'put', key: META_KEY, value: encodeMeta(meta) },
       { type: 'del', key: RENEWAL_KEY },
-      { type: 'put', key: END_KEY, value: Buffer.from(openText(meta.boot)) },
+      { type: 'put', key: SHUTDOWN_MARKER_KEY, value: Buffer.from(runningMarker(meta.boot)) },
       { type: 'put', key: actorKey(actor.index), value: Buffer.from(name) },
     ],
     { sync: true },
@@ -115,36 +123,45 @@ export async function startIdentity(
     actors,
     startIds: startIdsOf(actors),
     fresh: known === undefined,
-    wasCut,
-    seats: readSeats(seats),
+    wasUncleanShutdown,
+    registrations: readRegistrations(seats),
   }
 }
 
-export function writeSeats(store: Pick<Store, 'write'>, seats: readonly StoredSeat[]): Promise<void> {
-  return store.write([{ type: 'put', key: SEATS_KEY, value: sealJson(seats) }], { sync: true })
+export function writeRegistrations(
+  store: Pick<Store, 'write'>,
+  seats: readonly StoredRegistration[],
+): Promise<void> {
+  return store.write([{ type: 'put', key: REGISTRATIONS_KEY, value: toChecksummedJson(seats) }], {
+    sync: true,
+  })
 }
 
 /** A corrupt list does not prevent startup. The attempts are retried, as if their clients had died. */
-function readSeats(bytes: Uint8Array | undefined): readonly StoredSeat[] {
+function readRegistrations(bytes: Uint8Array | undefined): readonly StoredRegistration[] {
   try {
     return bytes === undefined
       ? []
-      : openJson(bytes, 'the saved list of connected clients', seats => seats as StoredSeat[])
+      : parseChecksummedJson(
+          bytes,
+          'the saved list of connected clients',
+          seats => seats as StoredRegistration[],
+        )
   } catch {
     return []
   }
 }
 
 /** Records a clean shutdown, which means that no attempt from this boot is still running. */
-export function endInOrder(store: Pick<Store, 'write'>): Promise<void> {
-  return store.write([{ type: 'put', key: END_KEY, value: Buffer.from('ended') }], { sync: true })
+export function markCleanShutdown(store: Pick<Store, 'write'>): Promise<void> {
+  return store.write([{ type: 'put', key: SHUTDOWN_MARKER_KEY, value: Buffer.from('ended') }], { sync: true })
 }
 
-function openText(boot: number): string {
+function runningMarker(boot: number): string {
   return `open ${boot}`
 }
 
-export function meshStore(): CarillonError {
+export function meshStoreError(): CarillonError {
   return new CarillonError(
     'MESH_STORE',
     'This data directory belongs to a mesh. Start the node with `listen` or `join` (`carillon up --listen`), or use another directory.',
@@ -176,19 +193,19 @@ export function actorName(actor: Pick<Actor, 'store' | 'boot' | 'startId'>): str
 }
 
 export function encodeMeta(meta: Meta): Uint8Array {
-  return sealJson(meta)
+  return toChecksummedJson(meta)
 }
 
 /** Reads the store ID and the encryption key ID from the value of META_KEY. */
-export function storeIn(meta: Uint8Array): { readonly store: string; readonly key?: string } {
-  return openJson(meta, META_NAME, value => {
+export function readStoreIds(meta: Uint8Array): { readonly store: string; readonly key?: string } {
+  return parseChecksummedJson(meta, META_NAME, value => {
     const { format, store, key } = value as { format: unknown; store: string; key: string }
-    return format === ENCRYPTED ? { store, key } : { store: checkedMeta(value).store }
+    return format === ENCRYPTED ? { store, key } : { store: validateMeta(value).store }
   })
 }
 
 /** The error for encrypted data on a node that has no encryption keys. */
-export function noKeys(what: string): CarillonError {
+export function missingKeysError(what: string): CarillonError {
   return new CarillonError(
     'STORE_ENCRYPTED',
     `${what} encrypted, but no key is configured. Start the node with \`encryption: { keys }\` (--encryption-keys, CARILLON_ENCRYPTION_KEYS). Nothing was changed.`,
@@ -196,27 +213,30 @@ export function noKeys(what: string): CarillonError {
 }
 
 /** Reads the number of the first journal blob from the value of META_KEY. */
-export function journalFromIn(meta: Uint8Array): number {
+export function readJournalStart(meta: Uint8Array): number {
   return decodeMeta(meta).journalFrom
 }
 
 const META_NAME = "the store's meta record"
 
 function decodeMeta(bytes: Uint8Array): Meta {
-  return openJson(bytes, META_NAME, checkedMeta)
+  return parseChecksummedJson(bytes, META_NAME, validateMeta)
 }
 
-function checkedMeta(value: unknown): Meta {
+function validateMeta(value: unknown): Meta {
   const { format, store, boot, ranges, journalFrom } = value as Partial<Meta>
-  if (String(format) === ENCRYPTED) throw noKeys('The stored data is')
+  if (String(format) === ENCRYPTED) throw missingKeysError('The stored data is')
   if (format !== FORMAT && format !== 1) {
     throw new CarillonError(
       'STORE_FORMAT',
       `The stored data has format ${String(format)}, but this Carillon version supports format ${FORMAT}. Use the version that wrote the data.`,
     )
   }
-  const whole = [boot, ranges, journalFrom].every(n => Number.isSafeInteger(n) && (n as number) > 0)
-  if (!whole || (ranges as number) > RANGES_MAX) throw new CorruptBytes('a number is out of bounds')
+  const arePositiveIntegers = [boot, ranges, journalFrom].every(
+    n => Number.isSafeInteger(n) && (n as number) > 0,
+  )
+  if (!arePositiveIntegers || (ranges as number) > RANGES_MAX)
+    throw new CorruptBytes('a number is out of bounds')
   if (typeof store !== 'string' || !/^[0-9a-f]{32}$/.test(store))
     throw new CorruptBytes('the store id is missing')
   return value as Meta
@@ -224,7 +244,7 @@ function checkedMeta(value: unknown): Meta {
 
 async function readActors(store: Store): Promise<Map<string, number>> {
   const actors = new Map<string, number>()
-  const cursor = store.cursor(allOf('a'))
+  const cursor = store.cursor(keysWithPrefix('a'))
   try {
     for (;;) {
       const page = await cursor.next(1000)
@@ -254,13 +274,13 @@ const VECTORS_MAX = 64
 
 export function encodeVector(vector: IndexVector): Uint8Array {
   const latest = [...vector].sort(([a], [b]) => a - b).slice(-VECTORS_MAX)
-  return sealJson(latest.map(([actor, ns]) => [actor, [...ns]]))
+  return toChecksummedJson(latest.map(([actor, ns]) => [actor, [...ns]]))
 }
 
 /** Throws STORE_CORRUPT. */
 export function decodeVector(bytes: Uint8Array | undefined, ranges: number): IndexVector {
   if (bytes === undefined) return new Map()
-  return openJson(bytes, "the index's context", value => {
+  return parseChecksummedJson(bytes, "the index's context", value => {
     const vector: IndexVector = new Map()
     for (const [actor, ns] of value as Array<[number, number[]]>) {
       if (!Number.isSafeInteger(actor) || ns.length !== ranges)

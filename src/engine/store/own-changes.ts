@@ -31,7 +31,7 @@ export interface RangeSink {
   wrote(bytes: Uint8Array, dots: readonly Dot[]): void
 }
 
-export interface OwnChanges {
+export interface LocalChanges {
   /** The encoding context of the change that is being written. */
   readonly writer: ChangeWriter
   /** The actor of the range's next change. */
@@ -42,7 +42,7 @@ export interface OwnChanges {
   end(record: TaskRecord): void
 }
 
-export class AloneChanges implements OwnChanges {
+export class StandaloneChanges implements LocalChanges {
   readonly #journal: Journal
   readonly writer: ChangeWriter
 
@@ -64,16 +64,16 @@ export class AloneChanges implements OwnChanges {
   }
 }
 
-export class MeshChanges implements OwnChanges {
+export class MeshChanges implements LocalChanges {
   readonly #journal: Journal
   readonly #identity: Identity
   readonly #random: Random
   /** The number of actors that this boot has used for each range. */
-  readonly #generated = new Map<number, number>()
+  readonly #actorCounts = new Map<number, number>()
   writer: ChangeWriter
   sink: ChangeSink | undefined
   /** The sink of the change that is being written. */
-  #open: RangeSink | undefined
+  #currentSink: RangeSink | undefined
   #n = 0
   #bodyAt = 0
 
@@ -99,8 +99,8 @@ export class MeshChanges implements OwnChanges {
 
   /** Returns this boot's main actor on the first call for a range, and a new actor on each later call. */
   mintActor(range: number): number {
-    const count = this.#generated.get(range) ?? 0
-    this.#generated.set(range, count + 1)
+    const count = this.#actorCounts.get(range) ?? 0
+    this.#actorCounts.set(range, count + 1)
     return count === 0 ? this.#identity.actor.index : this.newActor()
   }
 
@@ -119,16 +119,16 @@ export class MeshChanges implements OwnChanges {
     const journal = this.#journal
     invariant(actor !== own.index || n === journal.nextN(range), 'a dot names one change')
     const out =
-      actor === own.index ? journal.begin(range) : journal.beginOther(range, n, startIds.startIdOf(actor))
+      actor === own.index ? journal.begin(range) : journal.beginRemote(range, n, startIds.startIdOf(actor))
     if (this.writer.actor !== actor) this.writer = { actor, actors: startIds }
-    this.#open = sink
+    this.#currentSink = sink
     this.#n = n
     this.#bodyAt = out.position
     return out
   }
 
   end(record: TaskRecord): void {
-    const sink = this.#open as RangeSink
+    const sink = this.#currentSink as RangeSink
     const bytes = sink.isUnshared ? NO_BYTES : this.#journal.viewFrom(this.#bodyAt)
     this.#journal.endEntry()
     record.include(this.writer.actor, this.#n)

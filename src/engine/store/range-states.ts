@@ -6,14 +6,14 @@
 
 import { CarillonError } from '../../errors.ts'
 import { CorruptBytes } from '../../lib/bytes.ts'
-import { openBytes, sealBytes } from '../../lib/checksum.ts'
+import { addChecksum, verifyChecksum } from '../../lib/checksum.ts'
 import type { Actors, Dot } from '../../model/task/versions.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
-import { FormerLists } from '../../protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../protocols/replication/former-lists.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import { decodeState, encodeState } from '../../protocols/replication/state-codec.ts'
 import { VersionVector } from '../../protocols/replication/version-vector.ts'
-import { allStates, CONTEXT_KEY, META_KEY, rangeOfKey, stateKey } from './keys.ts'
+import { INDEX_VECTOR_KEY, META_KEY, rangeOfKey, rangeStateKeys, stateKey } from './keys.ts'
 import { type IndexVector as AloneVector, encodeMeta, type Meta } from './meta.ts'
 
 /** The changes of the states since the previous segment. */
@@ -39,10 +39,10 @@ export class RangeStates {
    * Applies a state entry from the journal. After a gap, its version vector may cover lost changes, so it is limited to
    * the changes that were replayed (trace 66).
    */
-  saved(range: number, state: RangeState, hasGap: boolean): void {
+  applySaved(range: number, state: RangeState, hasGap: boolean): void {
     const known = this.all.get(range)?.vector ?? VersionVector.EMPTY
     const dots = this.#unreadable.get(range)
-    let vector = hasGap ? state.vector.within(known) : state.vector
+    let vector = hasGap ? state.vector.intersect(known) : state.vector
     if (dots !== undefined) {
       const isHole = (dot: Dot): boolean =>
         vector.holes.some(({ actor, n }) => actor === dot.actor && n === dot.n)
@@ -89,7 +89,7 @@ export class RangeStates {
 
   dropped(range: number, life: number): void {
     const state = this.all.get(range)
-    if (state !== undefined) this.all.set(range, { ...state, vector: state.vector.withLife(life) })
+    if (state !== undefined) this.all.set(range, { ...state, vector: state.vector.withGeneration(life) })
   }
 
   covers(range: number, actor: number, n: number): boolean {
@@ -109,13 +109,13 @@ export class StateSnapshots {
 
   take(): StateChanges {
     const now = new Map(this.#read())
-    const changes = changesOf(this.#last, now)
+    const changes = diffStates(this.#last, now)
     this.#last = now
     return changes
   }
 }
 
-export function changesOf(
+export function diffStates(
   before: ReadonlyMap<number, RangeState>,
   now: ReadonlyMap<number, RangeState>,
 ): StateChanges {
@@ -143,7 +143,7 @@ export function isEmptyState({ vector, lists, list, ready }: RangeState): boolea
 export function stateOps({ changed, deleted }: StateChanges, actors: Actors): StoreOp[] {
   const ops: StoreOp[] = deleted.map(range => ({ type: 'del', key: stateKey(range) }))
   for (const [range, state] of changed)
-    ops.push({ type: 'put', key: stateKey(range), value: sealBytes(encodeState(state, actors)) })
+    ops.push({ type: 'put', key: stateKey(range), value: addChecksum(encodeState(state, actors)) })
   return ops
 }
 
@@ -154,14 +154,14 @@ export async function readStates(
   repair: boolean,
 ): Promise<Map<number, RangeState>> {
   const states = new Map<number, RangeState>()
-  const cursor = store.cursor(allStates())
+  const cursor = store.cursor(rangeStateKeys())
   try {
     for (;;) {
       const page = await cursor.next(1000)
       if (page.length === 0) return states
       for (const [key, value] of page) {
         try {
-          states.set(rangeOfKey(key), decodeState(openBytes(value), actors))
+          states.set(rangeOfKey(key), decodeState(verifyChecksum(value), actors))
         } catch (cause) {
           if (!(cause instanceof CorruptBytes)) throw cause
           if (repair) continue
@@ -184,7 +184,7 @@ export async function readStates(
  * Converts a standalone store to a mesh store. The index's version vector becomes each range's state, with an empty
  * replica set. Every range gets a state, so that replay also counts the changes in the journal.
  */
-export async function takeOver(
+export async function convertToMesh(
   store: Store,
   vector: AloneVector,
   meta: Meta,
@@ -199,7 +199,7 @@ export async function takeOver(
   }
   await store.write(
     [
-      { type: 'del', key: CONTEXT_KEY },
+      { type: 'del', key: INDEX_VECTOR_KEY },
       { type: 'put', key: META_KEY, value: encodeMeta({ ...meta, mesh: true }) },
       ...stateOps({ changed: [...states], deleted: [] }, actors),
     ],
@@ -209,5 +209,5 @@ export async function takeOver(
 }
 
 function newState(vector: VersionVector): RangeState {
-  return { vector, lists: FormerLists.NONE, list: [], quorum: 0, ready: false }
+  return { vector, lists: FormerReplicaSets.NONE, list: [], quorum: 0, ready: false }
 }

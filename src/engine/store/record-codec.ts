@@ -14,12 +14,19 @@ import { crc32 } from '../../lib/checksum.ts'
 import { readRuns, readTimes, writeRunState, writeTimes } from '../../model/task/change.ts'
 import { Definition } from '../../model/task/definition.ts'
 import { hasEnded } from '../../model/task/merge.ts'
-import { type Closed, NEVER, NONE_CLOSED, NOT_YET, Run, TaskRecord } from '../../model/task/record.ts'
+import {
+  type ClosedWatermark,
+  NEVER,
+  NONE_CLOSED,
+  NOT_YET,
+  Run,
+  TaskRecord,
+} from '../../model/task/record.ts'
 import {
   type ActorCodec,
   type Actors,
-  BY_NUMBER,
   type Dot,
+  LOCAL_ACTOR_CODEC,
   readVersion,
   SOME_FIRST,
   WRITER,
@@ -28,7 +35,7 @@ import {
 import type { RecordHead } from '../../protocols/replication/replica-host.ts'
 
 const FORMAT = 1
-const FIRST_LIFE = 1
+const FIRST_GENERATION = 1
 const PAUSED = 2
 const CANCELLED = 4
 const TIMES = 8
@@ -37,14 +44,14 @@ const KEPT = 32
 const EXPIRES = 64
 const PAUSE = 128
 const CANCEL = 256
-const AHEAD = 512
+const TIMES_VERSION = 512
 const CLOSED = 1024
 const ENDED = 2048
 const DEFINED = 4096
 const FLAGS_END = 8192
 
 const DOTS_MAX = 100_000
-const KEPT_MAX = 100_000
+const RETAINED_RUNS_MAX = 100_000
 const CLOSED_MAX = 100_000
 const NONE_KEPT: readonly number[] = []
 
@@ -55,7 +62,7 @@ const NONE_KEPT: readonly number[] = []
 export function encodeSnapshot<R extends Run>(
   out: ByteWriter,
   record: TaskRecord<R>,
-  actors: ActorCodec = BY_NUMBER,
+  actors: ActorCodec = LOCAL_ACTOR_CODEC,
   isCopy = false,
 ): Uint8Array {
   // Each store decides for itself which finished runs it retains, and for how long.
@@ -71,9 +78,9 @@ export function encodeSnapshot<R extends Run>(
   out.u8(FORMAT)
   out.u32le(0)
   const { dots, pausedVersion, cancelVersion, timesVersion, closedBefore } = record
-  const hasWrittenSince = record.definedN !== lastOf(dots, record.actor)
+  const hasWrittenSince = record.definedN !== lastChangeOf(dots, record.actor)
   out.varuint(
-    (record.firstLife ? FIRST_LIFE : 0) |
+    (record.firstLife ? FIRST_GENERATION : 0) |
       (record.paused ? PAUSED : 0) |
       (record.cancelled ? CANCELLED : 0) |
       (times ? TIMES : 0) |
@@ -82,7 +89,7 @@ export function encodeSnapshot<R extends Run>(
       (expiresAt === NEVER ? 0 : EXPIRES) |
       (pausedVersion === undefined ? 0 : PAUSE) |
       (cancelVersion === undefined ? 0 : CANCEL) |
-      (timesVersion === undefined ? 0 : AHEAD) |
+      (timesVersion === undefined ? 0 : TIMES_VERSION) |
       (closedBefore.length > 0 ? CLOSED : 0) |
       (record.ended ? ENDED : 0) |
       (hasWrittenSince ? DEFINED : 0),
@@ -132,7 +139,7 @@ export function decodeSnapshot<R extends Run>(
   bytes: Uint8Array,
   range: number,
   makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R,
-  actors: ActorCodec = BY_NUMBER,
+  actors: ActorCodec = LOCAL_ACTOR_CODEC,
 ): TaskRecord<R> {
   const reader = new ByteReader(bytes)
   const format = reader.u8()
@@ -146,11 +153,11 @@ export function decodeSnapshot<R extends Run>(
   const hlc = reader.f64()
   const actor = actors.read(reader)
   const dots = readDots(reader, actors)
-  const definedN = (flags & DEFINED) === 0 ? lastOf(dots, actor) : reader.varuint()
+  const definedN = (flags & DEFINED) === 0 ? lastChangeOf(dots, actor) : reader.varuint()
   const pausedVersion = (flags & PAUSE) === 0 ? undefined : readVersion(reader, actors)
   const cancelVersion = (flags & CANCEL) === 0 ? undefined : readVersion(reader, actors)
   const times = (flags & TIMES) === 0 ? undefined : readTimes(reader)
-  const timesVersion = (flags & AHEAD) === 0 ? undefined : readVersion(reader, actors)
+  const timesVersion = (flags & TIMES_VERSION) === 0 ? undefined : readVersion(reader, actors)
   const closedBefore = (flags & CLOSED) === 0 ? undefined : readClosed(reader, actors)
   // Skip the runs for now. Building them requires the record, which requires the definition at the end.
   const runsAt = reader.position
@@ -161,10 +168,10 @@ export function decodeSnapshot<R extends Run>(
       actors,
       run => readDot(reader, run, actors),
     )
-  const kept = (flags & KEPT) === 0 ? [] : readKept(reader)
+  const kept = (flags & KEPT) === 0 ? [] : readRetainedTimes(reader)
   const expiresAt = (flags & EXPIRES) === 0 ? NEVER : reader.f64()
   const definition = new Definition(reader, bytes.length)
-  const record = new TaskRecord<R>(definition.id, range, life, (flags & FIRST_LIFE) !== 0, definition)
+  const record = new TaskRecord<R>(definition.id, range, life, (flags & FIRST_GENERATION) !== 0, definition)
   record.rev = rev
   record.hlc = hlc
   record.actor = actor
@@ -192,7 +199,7 @@ export function decodeSnapshot<R extends Run>(
   return record
 }
 
-function lastOf(dots: readonly Dot[], actor: number): number {
+function lastChangeOf(dots: readonly Dot[], actor: number): number {
   return dots.find(dot => dot.actor === actor)?.n ?? 0
 }
 
@@ -209,10 +216,10 @@ function readDot(reader: ByteReader, run: Run, actors: ActorCodec): void {
   if (run.n > 0) run.actor = actors.read(reader)
 }
 
-function readClosed(reader: ByteReader, actors: ActorCodec): Closed[] {
+function readClosed(reader: ByteReader, actors: ActorCodec): ClosedWatermark[] {
   const count = reader.varuint()
   if (count > CLOSED_MAX) throw new CorruptBytes(`${count} closed versions`)
-  const list: Closed[] = []
+  const list: ClosedWatermark[] = []
   for (let i = 0; i < count; i++) {
     const version = readVersion(reader, actors)
     const closed = reader.f64()
@@ -222,9 +229,9 @@ function readClosed(reader: ByteReader, actors: ActorCodec): Closed[] {
   return list
 }
 
-function readKept(reader: ByteReader): number[] {
+function readRetainedTimes(reader: ByteReader): number[] {
   const count = reader.varuint()
-  if (count > KEPT_MAX) throw new CorruptBytes(`${count} kept runs`)
+  if (count > RETAINED_RUNS_MAX) throw new CorruptBytes(`${count} kept runs`)
   const kept: number[] = []
   for (let i = 0; i < count; i++) kept.push(reader.f64())
   return kept
@@ -260,13 +267,13 @@ const NO_ACTORS: ActorCodec = { write: () => undefined, read: () => WRITER }
  */
 export function encodeExport<R extends Run>(record: TaskRecord<R>): Uint8Array {
   const runs = record.runs.map(run =>
-    likeIt<Run>(run, { n: 0, fence: 0, version: run.version && SOME_FIRST }),
+    cloneWith<Run>(run, { n: 0, fence: 0, version: run.version && SOME_FIRST }),
   ) as R[]
   const { paused, pausedVersion: pause } = record
   // Keep the version's timestamp, because it records when the task was paused.
   const pausedVersion = paused && pause !== undefined ? { rev: 1, hlc: pause.hlc, actor: 0 } : undefined
   const versions = { pausedVersion, cancelVersion: undefined, timesVersion: undefined }
-  const copy = likeIt(record, { runs, ...versions, closedBefore: NONE_CLOSED, definedN: 0, dots: [] })
+  const copy = cloneWith(record, { runs, ...versions, closedBefore: NONE_CLOSED, definedN: 0, dots: [] })
   return encodeSnapshot(out, copy, NO_ACTORS, true)
 }
 
@@ -279,8 +286,8 @@ export function decodeExport<R extends Run>(
   return decodeSnapshot(bytes, range, makeRun, NO_ACTORS)
 }
 
-function likeIt<T extends object>(one: T, other: { readonly [field in keyof T]?: T[field] }): T {
-  return Object.assign(Object.create(Object.getPrototypeOf(one) as object) as T, one, other)
+function cloneWith<T extends object>(original: T, overrides: { readonly [field in keyof T]?: T[field] }): T {
+  return Object.assign(Object.create(Object.getPrototypeOf(original) as object) as T, original, overrides)
 }
 
 export function headOf(record: TaskRecord): RecordHead {

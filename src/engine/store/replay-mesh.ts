@@ -8,22 +8,22 @@
  * Only local changes are guaranteed to have a record. Another replica may change a task that was dropped here early.
  */
 
-import { ByteReader, CorruptBytes, readable } from '../../lib/bytes.ts'
-import { type Change, readChange, timeOf } from '../../model/task/change.ts'
+import { ByteReader, CorruptBytes, tryDecode } from '../../lib/bytes.ts'
+import { type Change, changeTimeOf, readChange } from '../../model/task/change.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import { displaces } from '../../model/task/strict-precedence.ts'
 import { START_ID_BYTES } from '../../model/task/versions.ts'
 import { changesOf } from '../../protocols/replication/change-batch.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import { decodeState } from '../../protocols/replication/state-codec.ts'
-import { type Fold, learnRequests } from './fold.ts'
-import { ADOPTED_SEGMENT } from './journal.ts'
+import { type ChangeApplier, recordRequests } from './fold.ts'
+import { REPLAYED_SEGMENT } from './journal.ts'
 import { type Blob, type BlobEntry, ENTRY } from './journal-blob.ts'
-import { decodeExtras, type Extras, learnExtras } from './mesh-request-log.ts'
+import { type CopiedRequests, decodeExtras, recordCopiedRequests } from './mesh-request-log.ts'
 import type { RangeStates } from './range-states.ts'
 import { decodeCopy } from './record-codec.ts'
-import { Bases, type BlobReader, type ReplayInput, type Written } from './replay.ts'
-import { keepOf } from './replay-alone.ts'
+import { type AttributedBlob, BaseRecordLoader, type BlobReader, type ReplayInput } from './replay.ts'
+import { restoreResults } from './replay-alone.ts'
 import { clearRange } from './spill.ts'
 
 type ReplayStep<R extends Run> = { readonly range: number } & (
@@ -40,59 +40,59 @@ type ReplayStep<R extends Run> = { readonly range: number } & (
   | { readonly kind: 'state deleted' }
   | { readonly kind: 'records deleted' }
   | { readonly kind: 'dropped'; readonly id: string; readonly life: number }
-  | { readonly kind: 'extras'; readonly extras: Extras }
+  | { readonly kind: 'extras'; readonly extras: CopiedRequests }
 )
 
-export class MeshReader<R extends Run> implements BlobReader {
+export class MeshBlobReader<R extends Run> implements BlobReader {
   readonly #input: ReplayInput<R>
-  readonly #fold: Fold<R>
-  readonly #bases: Bases<R>
+  readonly #applier: ChangeApplier<R>
+  readonly #bases: BaseRecordLoader<R>
   readonly states: RangeStates
   /** The decoded entries of the next blobs, by sequence number. */
-  #read = new Map<number, ReadonlyArray<ReplayStep<R>>>()
-  readonly baseless = new Set<string>()
+  #prefetched = new Map<number, ReadonlyArray<ReplayStep<R>>>()
+  readonly missingRecords = new Set<string>()
   changedAt = 0
 
-  constructor(input: ReplayInput<R>, parts: { fold: Fold<R>; states: RangeStates }) {
+  constructor(input: ReplayInput<R>, parts: { fold: ChangeApplier<R>; states: RangeStates }) {
     this.#input = input
-    this.#fold = parts.fold
+    this.#applier = parts.fold
     this.states = parts.states
-    this.#bases = new Bases(input)
+    this.#bases = new BaseRecordLoader(input)
   }
 
-  async ahead(written: readonly Written[]): Promise<void> {
-    this.#read = new Map(
+  async prefetch(written: readonly AttributedBlob[]): Promise<void> {
+    this.#prefetched = new Map(
       written.flatMap(({ blob, actor }) => {
-        const steps = readable(() => this.#stepsOf(blob, actor))
+        const steps = tryDecode(() => this.#decodeSteps(blob, actor))
         return steps === undefined ? [] : [[blob.seq, steps] as const]
       }),
     )
-    const all = [...this.#read.values()].flat()
+    const all = [...this.#prefetched.values()].flat()
     const deletion = all.findIndex(({ kind }) => kind === 'records deleted')
-    await this.#bases.load((deletion < 0 ? all : all.slice(0, deletion)).flatMap(placeOf))
+    await this.#bases.load((deletion < 0 ? all : all.slice(0, deletion)).flatMap(recordKeysOf))
   }
 
-  #stepsOf(blob: Blob, actor: number): ReadonlyArray<ReplayStep<R>> {
-    return [...blob.entries()].flatMap(entry => this.#stepOf(entry, actor))
+  #decodeSteps(blob: Blob, actor: number): ReadonlyArray<ReplayStep<R>> {
+    return [...blob.entries()].flatMap(entry => this.#decodeStep(entry, actor))
   }
 
   async apply(blob: Blob, actor: number, hasGap: boolean): Promise<number> {
-    const steps = this.#read.get(blob.seq) ?? this.#stepsOf(blob, actor)
+    const steps = this.#prefetched.get(blob.seq) ?? this.#decodeSteps(blob, actor)
     let from = 0
     while (from < steps.length) {
       // Split the blob at each range deletion. The records of later entries must be loaded after the deletion.
       const at = steps.findIndex((step, i) => i >= from && step.kind === 'records deleted')
       const end = at < 0 ? steps.length : at
       const part = steps.slice(from, end)
-      await this.#bases.load(part.flatMap(placeOf))
-      for (const step of part) this.#step(step, hasGap)
+      await this.#bases.load(part.flatMap(recordKeysOf))
+      for (const step of part) this.#applyStep(step, hasGap)
       if (at >= 0) await this.#deleteRecords((steps[at] as ReplayStep<R>).range)
       from = end + 1
     }
     return steps.length
   }
 
-  #stepOf({ kind, range, n, body }: BlobEntry, actor: number): ReplayStep<R> | ReplayStep<R>[] {
+  #decodeStep({ kind, range, n, body }: BlobEntry, actor: number): ReplayStep<R> | ReplayStep<R>[] {
     const { meta, startIds } = this.#input.identity
     if (range >= meta.ranges) throw new CorruptBytes(`range ${range}`)
     switch (kind) {
@@ -109,18 +109,22 @@ export class MeshReader<R extends Run> implements BlobReader {
       }
       case ENTRY.remoteBatch: {
         const other = startIds.learn(body.bytes(START_ID_BYTES).slice())
-        const batch = { actor: other, n, count: 0, after: [], bytes: rest(body) }
+        const batch = { actor: other, n, count: 0, after: [], bytes: remainingBytes(body) }
         return [...changesOf(batch)].map(({ n, bytes }) => {
           // Deferred changes are journaled without being decoded, so this one may be malformed.
-          const change = readable(() => readChange(new ByteReader(bytes), startIds.learning))
+          const change = tryDecode(() => readChange(new ByteReader(bytes), startIds.learning))
           if (change === undefined) return { kind: 'unreadable', range, actor: other, n }
           return { kind: 'change', range, change, actor: other, n, isOwn: false }
         })
       }
       case ENTRY.record:
-        return { kind: 'record', range, record: decodeCopy(rest(body), range, this.#input.makeRun, startIds) }
+        return {
+          kind: 'record',
+          range,
+          record: decodeCopy(remainingBytes(body), range, this.#input.makeRun, startIds),
+        }
       case ENTRY.state:
-        return { kind: 'state', range, state: decodeState(rest(body), startIds) }
+        return { kind: 'state', range, state: decodeState(remainingBytes(body), startIds) }
       case ENTRY.stateDeleted:
         return { kind: 'state deleted', range }
       case ENTRY.recordsDeleted:
@@ -128,80 +132,80 @@ export class MeshReader<R extends Run> implements BlobReader {
       case ENTRY.dropped:
         return { kind: 'dropped', range, id: body.ascii(), life: body.f64() }
       case ENTRY.extras:
-        return { kind: 'extras', range, extras: decodeExtras(range, rest(body), startIds) }
+        return { kind: 'extras', range, extras: decodeExtras(range, remainingBytes(body), startIds) }
       default:
         throw new CorruptBytes(`entry of kind ${kind}, which this version doesn't know`)
     }
   }
 
   get #mayHaveHoles(): boolean {
-    return this.#input.repair || this.#input.goesOnBehindGaps
+    return this.#input.repair || this.#input.toleratesGaps
   }
 
-  #step(step: ReplayStep<R>, hasGap: boolean): void {
+  #applyStep(step: ReplayStep<R>, hasGap: boolean): void {
     const { memory, requests } = this.#input
     const { range } = step
     switch (step.kind) {
       case 'change':
-        return this.#change(range, step)
+        return this.#applyChange(range, step)
       case 'unreadable':
         return this.states.unreadable(range, step.actor, step.n, this.#mayHaveHoles)
       case 'record':
-        this.#fold.record(step.record, this.states.all.get(range)?.vector)
-        this.baseless.delete(keyOf(range, step.record.id))
+        this.#applier.record(step.record, this.states.all.get(range)?.vector)
+        this.missingRecords.delete(keyOf(range, step.record.id))
         return
       case 'state':
-        this.states.saved(range, step.state, hasGap)
+        this.states.applySaved(range, step.state, hasGap)
         return
       case 'state deleted':
         this.states.deleted(range)
         return
       case 'dropped': {
         this.states.dropped(range, step.life)
-        this.baseless.delete(keyOf(range, step.id))
+        this.missingRecords.delete(keyOf(range, step.id))
         const record = memory.find(range, step.id)
         // The index may be ahead of the replay and hold a newer generation, which must not be dropped.
-        if (record !== undefined && record.life <= step.life) this.#fold.drop(record, ADOPTED_SEGMENT)
+        if (record !== undefined && record.life <= step.life) this.#applier.drop(record, REPLAYED_SEGMENT)
         return
       }
       case 'extras':
-        learnExtras(requests, step.extras, this.#input.now)
+        recordCopiedRequests(requests, step.extras, this.#input.now)
     }
   }
 
-  #change(range: number, { change, actor, n, isOwn }: ReplayStep<R> & { kind: 'change' }): void {
+  #applyChange(range: number, { change, actor, n, isOwn }: ReplayStep<R> & { kind: 'change' }): void {
     const { memory, history, now } = this.#input
-    this.changedAt = Math.max(this.changedAt, timeOf(change))
+    this.changedAt = Math.max(this.changedAt, changeTimeOf(change))
     const key = keyOf(range, change.id)
     const isCovered = this.states.covers(range, actor, n)
     this.states.change(range, actor, n, this.#mayHaveHoles)
     let base = memory.find(range, change.id)
     if (base?.includes(actor, n)) {
-      this.#learnOnly(change, { range, actor, n })
-      if (!base.outbox) keepOf(history, base, change, actor)
+      this.#recordRequestsOnly(change, { range, actor, n })
+      if (!base.outbox) restoreResults(history, base, change, actor)
       return
     }
     if (isOwn && base !== undefined && change.definition === undefined && change.life > base.life) {
       // The index has the previous generation. The newer one was never flushed, because its end follows in the journal.
-      this.#fold.drop(base, ADOPTED_SEGMENT)
+      this.#applier.drop(base, REPLAYED_SEGMENT)
       base = undefined
     }
     if (isCovered && (base === undefined || displaces(change, base)))
-      return this.#learnOnly(change, { range, actor, n })
-    const { record } = this.#fold.change(range, actor, n, change, now)
-    if (record?.outbox === false) this.#fold.reinstate(range, change)
-    if (record !== undefined || change.dropped) this.baseless.delete(key)
-    else if (base === undefined && isOwn) this.baseless.add(key)
+      return this.#recordRequestsOnly(change, { range, actor, n })
+    const { record } = this.#applier.change(range, actor, n, change, now)
+    if (record?.outbox === false) this.#applier.reinstate(range, change)
+    if (record !== undefined || change.dropped) this.missingRecords.delete(key)
+    else if (base === undefined && isOwn) this.missingRecords.add(key)
   }
 
-  #learnOnly(change: Change, dot: { range: number; actor: number; n: number }): void {
+  #recordRequestsOnly(change: Change, dot: { range: number; actor: number; n: number }): void {
     const isOutbox = this.#input.memory.isOutbox(dot.range, change.id)
-    learnRequests(this.#input.requests, change, dot, isOutbox, this.#input.now)
+    recordRequests(this.#input.requests, change, dot, isOutbox, this.#input.now)
   }
 
   async #deleteRecords(range: number): Promise<void> {
-    this.#fold.deleteRange(range)
-    for (const key of this.baseless) if (key.startsWith(`${range} `)) this.baseless.delete(key)
+    this.#applier.deleteRange(range)
+    for (const key of this.missingRecords) if (key.startsWith(`${range} `)) this.missingRecords.delete(key)
     await clearRange(this.#input.store, range)
   }
 }
@@ -210,13 +214,13 @@ function keyOf(range: number, id: string): string {
   return `${range} ${id}`
 }
 
-function placeOf<R extends Run>(step: ReplayStep<R>): Array<{ range: number; id: string }> {
+function recordKeysOf<R extends Run>(step: ReplayStep<R>): Array<{ range: number; id: string }> {
   const { range } = step
   if (step.kind === 'change') return [{ range, id: step.change.id }]
   if (step.kind === 'record') return [{ range, id: step.record.id }]
   return step.kind === 'dropped' ? [{ range, id: step.id }] : []
 }
 
-function rest(body: ByteReader): Uint8Array {
+function remainingBytes(body: ByteReader): Uint8Array {
   return body.bytes(body.remaining)
 }

@@ -14,16 +14,16 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { CorruptBytes, readable } from '../../lib/bytes.ts'
+import { CorruptBytes, tryDecode } from '../../lib/bytes.ts'
 import type { Lack } from '../../model/task/lost-changes.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { Store } from '../../ports/store.ts'
-import type { History } from './history/ended-runs.ts'
+import type { RecentResults } from './history/ended-runs.ts'
 import { NewestIds } from './index-bounds.ts'
 import { type Blob, openBlob } from './journal-blob.ts'
-import { allOf, journalKey, META_KEY, numberOf, setAsideKey, taskKey } from './keys.ts'
+import { corruptBlobKey, journalKey, keysWithPrefix, META_KEY, numberOf, taskKey } from './keys.ts'
 import type { Memtable } from './memtable.ts'
-import { actorName, type Identity, journalFromIn } from './meta.ts'
+import { actorName, type Identity, readJournalStart } from './meta.ts'
 import { decodeSnapshot } from './record-codec.ts'
 import type { Requests } from './request-log.ts'
 
@@ -32,18 +32,18 @@ export interface ReplayInput<R extends Run> {
   readonly identity: Identity
   readonly memory: Memtable<R>
   readonly requests: Requests
-  readonly history: History
+  readonly history: RecentResults
   readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
   /** If true, corrupt blobs are saved under another key and skipped. */
   readonly repair: boolean
   /** True if the journal has gaps that must not fail the startup. */
-  readonly goesOnBehindGaps: boolean
+  readonly toleratesGaps: boolean
   readonly isInDatabase: boolean
   /** Epoch ms. */
   readonly now: number
 }
 
-export interface Replayed {
+export interface ReplayResult {
   readonly firstSeq: number
   readonly nextSeq: number
   readonly bytes: number
@@ -54,7 +54,7 @@ export interface Replayed {
 }
 
 /** A blob with the actor that wrote it. */
-export interface Written {
+export interface AttributedBlob {
   readonly blob: Blob
   readonly actor: number
 }
@@ -62,14 +62,14 @@ export interface Written {
 /** Applies journal blobs during replay. */
 export interface BlobReader {
   /** Loads the records that the next blobs need, in one index read. */
-  ahead(written: readonly Written[]): Promise<void>
+  prefetch(written: readonly AttributedBlob[]): Promise<void>
   /**
    * Decodes the whole blob, applies it, and returns the number of entries. Throws CorruptBytes before applying
    * anything. `hasGap` means that an earlier blob was skipped.
    */
   apply(blob: Blob, actor: number, hasGap: boolean): Promise<number>
   /** The IDs of tasks that have a change but no record to apply it to, and were not finished or recreated later. */
-  readonly baseless: ReadonlySet<string>
+  readonly missingRecords: ReadonlySet<string>
   /** The time of the latest replayed change in epoch ms, or 0 if there was none. */
   readonly changedAt: number
 }
@@ -78,8 +78,8 @@ export interface BlobReader {
 export async function hasGap(store: Store): Promise<boolean> {
   const meta = await store.get(META_KEY)
   if (meta === undefined) return false
-  let next = journalFromIn(meta)
-  const cursor = store.cursor({ ...allOf('j'), gte: journalKey(next), values: false })
+  let next = readJournalStart(meta)
+  const cursor = store.cursor({ ...keysWithPrefix('j'), gte: journalKey(next), values: false })
   try {
     for (;;) {
       const page = await cursor.next(1000)
@@ -91,7 +91,10 @@ export async function hasGap(store: Store): Promise<boolean> {
   }
 }
 
-export async function replay<R extends Run>(input: ReplayInput<R>, reader: BlobReader): Promise<Replayed> {
+export async function replay<R extends Run>(
+  input: ReplayInput<R>,
+  reader: BlobReader,
+): Promise<ReplayResult> {
   return new Replay(input, reader).run()
 }
 
@@ -99,10 +102,10 @@ export async function replay<R extends Run>(input: ReplayInput<R>, reader: BlobR
  * From this many lookups on, it is cheaper to read a database's ID bounds first. Most tasks in the journal are too new
  * to be in the index.
  */
-const BOUNDED_FROM = 500
+const ID_BOUNDS_THRESHOLD = 500
 
 /** Loads from the index the records that replayed changes apply to. */
-export class Bases<R extends Run> {
+export class BaseRecordLoader<R extends Run> {
   readonly #input: ReplayInput<R>
   /** Keys that the index does not have. */
   readonly #absent = new Set<string>()
@@ -116,7 +119,7 @@ export class Bases<R extends Run> {
   /** Loads the records that exist in the index into memory. */
   async load(places: ReadonlyArray<{ readonly range: number; readonly id: string }>): Promise<void> {
     const { store, memory, identity, isInDatabase } = this.#input
-    if (isInDatabase && this.#newest === undefined && places.length >= BOUNDED_FROM) {
+    if (isInDatabase && this.#newest === undefined && places.length >= ID_BOUNDS_THRESHOLD) {
       this.#newest = new NewestIds()
       await this.#newest.readExactly(store, identity.meta.ranges)
     }
@@ -161,44 +164,44 @@ export class Bases<R extends Run> {
 class Replay<R extends Run> {
   readonly #input: ReplayInput<R>
   readonly #reader: BlobReader
-  readonly #cut: number[] = []
+  readonly #skippedBlobs: number[] = []
   #bytes = 0
   #changes = 0
-  #lack: Lack | undefined
+  #lostPeriod: Lack | undefined
 
   constructor(input: ReplayInput<R>, reader: BlobReader) {
     this.#input = input
     this.#reader = reader
   }
 
-  async run(): Promise<Replayed> {
+  async run(): Promise<ReplayResult> {
     const { store, identity, isInDatabase } = this.#input
     // Use large pages for a database, because each read is a round trip and is already limited in bytes.
     const pageMax = isInDatabase ? 1000 : 8
     const firstSeq = identity.meta.journalFrom
     let seq = firstSeq
     let broken: { seq: number; cause: unknown; isTorn: boolean } | undefined
-    const cursor = store.cursor({ ...allOf('j'), gte: journalKey(firstSeq) })
+    const cursor = store.cursor({ ...keysWithPrefix('j'), gte: journalKey(firstSeq) })
     try {
       for (;;) {
         const page = await cursor.next(pageMax)
         if (page.length === 0) break
-        await this.#reader.ahead(
-          page.flatMap(([key, bytes]) => readable(() => this.#open(numberOf(key), bytes)) ?? []),
+        await this.#reader.prefetch(
+          page.flatMap(([key, bytes]) => tryDecode(() => this.#open(numberOf(key), bytes)) ?? []),
         )
         for (const [key, bytes] of page) {
           if (broken !== undefined)
-            await this.#setAside(broken.seq, broken.cause, 'and later writes follow it')
+            await this.#skipCorruptBlob(broken.seq, broken.cause, 'and later writes follow it')
           broken = undefined
           const at = numberOf(key)
-          const since = at === seq ? undefined : this.#missing(seq, at)
+          const since = at === seq ? undefined : this.#handleGap(seq, at)
           try {
             await this.#apply(at, bytes)
             if (since !== undefined)
-              this.#lack = { from: this.#lack?.from ?? since, until: this.#reader.changedAt }
+              this.#lostPeriod = { from: this.#lostPeriod?.from ?? since, until: this.#reader.changedAt }
           } catch (error) {
             if (!(error instanceof CorruptBytes)) throw error
-            broken = { seq: at, cause: error, isTorn: !isWhole(bytes) }
+            broken = { seq: at, cause: error, isTorn: !hasValidChecksum(bytes) }
           }
           seq = at + 1
         }
@@ -207,25 +210,25 @@ class Replay<R extends Run> {
       await cursor.close()
     }
     if (broken?.isTorn === true) {
-      await this.#cutTail(broken.seq)
+      await this.#deleteTornBlob(broken.seq)
       // Reuse the torn blob's number, because a gap would look like a lost blob.
       seq = broken.seq
     } else if (broken !== undefined)
-      await this.#setAside(broken.seq, broken.cause, 'although its checksum is valid')
-    this.#checkBaseless()
-    this.#input.history.past?.replaying(undefined)
-    await store.clear({ gte: allOf('j').gte, lt: journalKey(firstSeq) })
+      await this.#skipCorruptBlob(broken.seq, broken.cause, 'although its checksum is valid')
+    this.#checkMissingRecords()
+    this.#input.history.runHistory?.setReplayPosition(undefined)
+    await store.clear({ gte: keysWithPrefix('j').gte, lt: journalKey(firstSeq) })
     return {
       firstSeq,
       nextSeq: seq,
       bytes: this.#bytes,
       changes: this.#changes,
-      cut: this.#cut,
-      lack: this.#lack,
+      cut: this.#skippedBlobs,
+      lack: this.#lostPeriod,
     }
   }
 
-  #open(seq: number, bytes: Uint8Array): Written {
+  #open(seq: number, bytes: Uint8Array): AttributedBlob {
     const blob = openBlob(bytes)
     if (blob.seq !== seq) throw new CorruptBytes(`blob ${seq} has the sequence number ${blob.seq}`)
     const actor = this.#input.identity.actors.get(actorName(blob))
@@ -235,18 +238,18 @@ class Replay<R extends Run> {
 
   async #apply(seq: number, bytes: Uint8Array): Promise<void> {
     const { blob, actor } = this.#open(seq, bytes)
-    this.#input.history.past?.replaying(seq)
-    this.#changes += await this.#reader.apply(blob, actor, this.#cut.length > 0)
+    this.#input.history.runHistory?.setReplayPosition(seq)
+    this.#changes += await this.#reader.apply(blob, actor, this.#skippedBlobs.length > 0)
     this.#bytes += bytes.length
   }
 
   /** Deletes a torn last blob. Its changes were never acknowledged. */
-  async #cutTail(seq: number): Promise<void> {
-    this.#cut.push(seq)
+  async #deleteTornBlob(seq: number): Promise<void> {
+    this.#skippedBlobs.push(seq)
     await this.#input.store.write([{ type: 'del', key: journalKey(seq) }], { sync: true })
   }
 
-  async #setAside(seq: number, cause: unknown, whyNotTorn: string): Promise<void> {
+  async #skipCorruptBlob(seq: number, cause: unknown, whyNotTorn: string): Promise<void> {
     const { store, repair, isInDatabase } = this.#input
     if (!repair) {
       const why = cause instanceof Error ? cause.message : String(cause)
@@ -257,9 +260,9 @@ class Replay<R extends Run> {
       )
     }
     const bytes = await store.get(journalKey(seq))
-    this.#cut.push(seq)
+    this.#skippedBlobs.push(seq)
     if (bytes !== undefined) {
-      await store.write([{ type: 'put', key: setAsideKey(seq), value: bytes }], { sync: true })
+      await store.write([{ type: 'put', key: corruptBlobKey(seq), value: bytes }], { sync: true })
     }
   }
 
@@ -267,21 +270,21 @@ class Replay<R extends Run> {
    * Records a gap in the journal, or throws if gaps are not allowed. Returns the time of the last change before the
    * gap.
    */
-  #missing(expected: number, found: number): number {
-    const { repair, goesOnBehindGaps, isInDatabase } = this.#input
+  #handleGap(expected: number, found: number): number {
+    const { repair, toleratesGaps: goesOnBehindGaps, isInDatabase } = this.#input
     if (!repair && !goesOnBehindGaps) {
       throw new CarillonError(
         'STORE_CORRUPT',
         `Writes ${expected} to ${found - 1} in the write-ahead log are missing. ${adviceFor(isInDatabase)}`,
       )
     }
-    for (let seq = expected; seq < found; seq++) this.#cut.push(seq)
+    for (let seq = expected; seq < found; seq++) this.#skippedBlobs.push(seq)
     return this.#reader.changedAt
   }
 
-  #checkBaseless(): void {
-    const { baseless } = this.#reader
-    const { repair, goesOnBehindGaps, isInDatabase } = this.#input
+  #checkMissingRecords(): void {
+    const { missingRecords: baseless } = this.#reader
+    const { repair, toleratesGaps: goesOnBehindGaps, isInDatabase } = this.#input
     if (baseless.size === 0 || repair || goesOnBehindGaps) return
     const [id] = baseless
     throw new CarillonError(
@@ -292,7 +295,7 @@ class Replay<R extends Run> {
 }
 
 /** Whether the blob's header and checksum are valid, even if its entries cannot be decoded. */
-function isWhole(bytes: Uint8Array): boolean {
+function hasValidChecksum(bytes: Uint8Array): boolean {
   try {
     openBlob(bytes)
     return true

@@ -8,7 +8,7 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { openJson, sealJson } from '../../lib/checksum.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
 import { RecentMap } from '../../lib/fast-maps.ts'
 
 /** Identifies the change that a request made. */
@@ -46,7 +46,7 @@ export interface Requests {
   sweep(now: number): void
 }
 
-export function tooOld(caller: string, n: number, windowMs: number): CarillonError {
+export function tooOldError(caller: string, n: number, windowMs: number): CarillonError {
   return new CarillonError(
     'TOO_OLD',
     `Request ${n} of ${caller} is too old to tell whether it was already executed, because the node remembers requests for only ${windowMs} ms. Check the task's state before retrying. Possible causes are a blocked event loop, a clock change or a reused requestId.`,
@@ -75,7 +75,7 @@ export const CALLER_WINDOWS = 10
 /** Beyond this number, callers expire together with their requests. Each user-supplied requestId counts as a caller. */
 export const CALLERS_MAX = 10_000
 
-const KNOWN_PLAIN: KnownRequest = { answer: undefined }
+const CREATED_RESPONSE: KnownRequest = { answer: undefined }
 
 export class RequestLog implements Requests {
   readonly #windowMs: number
@@ -98,7 +98,7 @@ export class RequestLog implements Requests {
     if (found !== undefined) return found
     const known = this.#callers.get(caller)
     if (madeAt < now - this.#windowMs || (known !== undefined && (n < known.mark || n <= known.forgotten)))
-      throw tooOld(caller, n, this.#windowMs)
+      throw tooOldError(caller, n, this.#windowMs)
     return undefined
   }
 
@@ -108,7 +108,7 @@ export class RequestLog implements Requests {
     if (known === undefined || n > known.highest) return undefined
     for (const span of known.spans) {
       if (n >= span.from && n <= span.to)
-        return span.answer === undefined ? KNOWN_PLAIN : { answer: span.answer }
+        return span.answer === undefined ? CREATED_RESPONSE : { answer: span.answer }
     }
     return undefined
   }
@@ -130,26 +130,29 @@ export class RequestLog implements Requests {
     if (now - this.#sweptAt < this.#windowMs / 4 && now >= this.#sweptAt) return
     this.#sweptAt = now
     const before = now - this.#windowMs
-    const isCrowded = this.#callers.size > CALLERS_MAX
+    const hasTooManyCallers = this.#callers.size > CALLERS_MAX
     for (const [name, caller] of this.#callers) {
       let old = 0
       while (old < caller.spans.length && (caller.spans[old] as Span).at < before) old++
       for (const span of caller.spans.splice(0, old)) caller.forgotten = Math.max(caller.forgotten, span.to)
       // Keep idle callers for longer. If the clock jumps ahead and back, the retries of a removed caller would look
       // new.
-      if (caller.spans.length === 0 && (isCrowded || caller.seenAt < now - CALLER_WINDOWS * this.#windowMs))
+      if (
+        caller.spans.length === 0 &&
+        (hasTooManyCallers || caller.seenAt < now - CALLER_WINDOWS * this.#windowMs)
+      )
         this.#callers.delete(name)
     }
   }
 
   /** All remembered requests, for the index. */
   encode(): Uint8Array {
-    return sealJson([...this.#callers])
+    return toChecksummedJson([...this.#callers])
   }
 
   /** Throws STORE_CORRUPT. */
   decode(bytes: Uint8Array): void {
-    const callers = openJson(bytes, "the store's list of requests", value => {
+    const callers = parseChecksummedJson(bytes, "the store's list of requests", value => {
       if (!Array.isArray(value) || !value.every(isEntry)) throw new TypeError('expected a list of callers')
       return value
     })

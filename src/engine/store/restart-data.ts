@@ -7,29 +7,29 @@ import type { Run } from '../../model/task/record.ts'
 import type { Actors } from '../../model/task/versions.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
-import { Fold } from './fold.ts'
-import { ADOPTED_SEGMENT, type JournalSegment } from './journal.ts'
-import { allOf, CONTEXT_KEY, numberOf, REQUESTS_KEY } from './keys.ts'
-import type { UnspilledRecords } from './memtable.ts'
-import type { MeshRequests } from './mesh-request-log.ts'
+import { ChangeApplier } from './fold.ts'
+import { type JournalSegment, REPLAYED_SEGMENT } from './journal.ts'
+import { INDEX_VECTOR_KEY, keysWithPrefix, numberOf, REQUESTS_KEY } from './keys.ts'
+import type { UnflushedRecords } from './memtable.ts'
+import type { MeshRequestLog } from './mesh-request-log.ts'
 import { decodeVector, encodeVector, type IndexVector } from './meta.ts'
 import {
-  changesOf,
+  convertToMesh,
+  diffStates,
   isEmptyState,
   RangeStates,
   readStates,
   type StateChanges,
   StateSnapshots,
   stateOps,
-  takeOver,
 } from './range-states.ts'
-import { type Replayed, type ReplayInput, replay } from './replay.ts'
-import { AloneReader } from './replay-alone.ts'
-import { MeshReader } from './replay-mesh.ts'
+import { type ReplayInput, type ReplayResult, replay } from './replay.ts'
+import { StandaloneBlobReader } from './replay-alone.ts'
+import { MeshBlobReader } from './replay-mesh.ts'
 import type { RequestLog } from './request-log.ts'
 
 export interface RestartData {
-  replay<R extends Run>(input: ReplayInput<R>, unspilled: UnspilledRecords<R>): Promise<Replayed>
+  replay<R extends Run>(input: ReplayInput<R>, unflushed: UnflushedRecords<R>): Promise<ReplayResult>
   /** In a mesh: the ranges' states at the end of the journal. */
   readonly states: ReadonlyMap<number, RangeState>
   /** The changes to range states that were replayed from the journal. */
@@ -40,7 +40,7 @@ export interface RestartData {
   segmentOps(segment: JournalSegment, now: number): StoreOp[]
 }
 
-export class AloneStart implements RestartData {
+export class StandaloneRestartData implements RestartData {
   readonly states: ReadonlyMap<number, RangeState> = new Map()
   readonly adoptedStates = undefined
   readonly #requests: RequestLog
@@ -51,13 +51,13 @@ export class AloneStart implements RestartData {
     this.#requests = requests
   }
 
-  async replay<R extends Run>(input: ReplayInput<R>): Promise<Replayed> {
+  async replay<R extends Run>(input: ReplayInput<R>): Promise<ReplayResult> {
     const { store, identity } = input
     this.#actor = identity.actor.index
-    this.#vector = decodeVector(await store.get(CONTEXT_KEY), identity.meta.ranges)
+    this.#vector = decodeVector(await store.get(INDEX_VECTOR_KEY), identity.meta.ranges)
     const requests = await store.get(REQUESTS_KEY)
     if (requests !== undefined) this.#requests.decode(requests)
-    const reader = new AloneReader(input, this.#vector)
+    const reader = new StandaloneBlobReader(input, this.#vector)
     const replayed = await replay(input, reader)
     for (const [actor, seen] of reader.seen) this.#vector.set(actor, seen)
     return replayed
@@ -68,40 +68,47 @@ export class AloneStart implements RestartData {
   }
 
   segmentOps(segment: JournalSegment, now: number): StoreOp[] {
-    if (segment.number !== ADOPTED_SEGMENT) this.#vector.set(this.#actor, segment.vector)
+    if (segment.number !== REPLAYED_SEGMENT) this.#vector.set(this.#actor, segment.vector)
     this.#requests.sweep(now)
     return [
-      { type: 'put', key: CONTEXT_KEY, value: encodeVector(this.#vector) },
+      { type: 'put', key: INDEX_VECTOR_KEY, value: encodeVector(this.#vector) },
       { type: 'put', key: REQUESTS_KEY, value: this.#requests.encode() },
     ]
   }
 }
 
-export class MeshStart implements RestartData {
+export class MeshRestartData implements RestartData {
   states: ReadonlyMap<number, RangeState> = new Map()
   adoptedStates: StateChanges | undefined
-  readonly #requests: MeshRequests
+  readonly #requests: MeshRequestLog
   #actors!: Actors
 
-  constructor(requests: MeshRequests) {
+  constructor(requests: MeshRequestLog) {
     this.#requests = requests
   }
 
-  async replay<R extends Run>(input: ReplayInput<R>, unspilled: UnspilledRecords<R>): Promise<Replayed> {
+  async replay<R extends Run>(input: ReplayInput<R>, unflushed: UnflushedRecords<R>): Promise<ReplayResult> {
     const { store, identity, repair, memory, history, makeRun } = input
     const actors = identity.startIds
     this.#actors = actors
     await this.#readRequests(store, input.now)
     let stored = await readStates(store, actors, repair)
     if (identity.meta.mesh !== true) {
-      const vector = decodeVector(await store.get(CONTEXT_KEY), identity.meta.ranges)
-      stored = await takeOver(store, vector, identity.meta, actors)
+      const vector = decodeVector(await store.get(INDEX_VECTOR_KEY), identity.meta.ranges)
+      stored = await convertToMesh(store, vector, identity.meta, actors)
     }
     const states = new RangeStates(stored)
-    const fold = new Fold<R>({ memory, unspilled, history, requests: this.#requests, actors, makeRun })
-    const reader = new MeshReader(input, { fold, states })
+    const fold = new ChangeApplier<R>({
+      memory,
+      unflushed,
+      history,
+      requests: this.#requests,
+      actors,
+      makeRun,
+    })
+    const reader = new MeshBlobReader(input, { fold, states })
     const replayed = await replay(input, reader)
-    this.adoptedStates = changesOf(stored, states.all)
+    this.adoptedStates = diffStates(stored, states.all)
     this.states = new Map([...states.all].filter(([, state]) => !isEmptyState(state)))
     return replayed
   }
@@ -118,7 +125,7 @@ export class MeshStart implements RestartData {
   }
 
   async #readRequests(store: Store, now: number): Promise<void> {
-    const cursor = store.cursor(allOf('q'))
+    const cursor = store.cursor(keysWithPrefix('q'))
     try {
       for (;;) {
         const page = await cursor.next(100)

@@ -5,14 +5,14 @@
  * failed fsync.
  */
 
-import { CarillonError, isCarillonError, isPassing } from '../../errors.ts'
+import { CarillonError, isCarillonError, isTransientStoreError } from '../../errors.ts'
 import { withFullStop } from '../../lib/full-stop.ts'
 import { sleep } from '../../lib/try-again.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp } from '../../ports/store.ts'
 
 /** Called with the error when writes become blocked or the cause changes, and with undefined when they resume. */
-type Full = (why: CarillonError | undefined) => void
+type BlockedListener = (failure: CarillonError | undefined) => void
 
 /** The calls that other users of the store need. */
 export type SharedStore = Pick<Store, 'getMany' | 'cursor' | 'write'>
@@ -27,39 +27,39 @@ export class RetryingStore {
   }
   readonly #clock: Clock
   readonly #retryMs: number
-  readonly #full: Full
+  readonly #onBlocked: BlockedListener
   #recovery: Promise<void> | undefined
-  #why: CarillonError | undefined
+  #blockedBy: CarillonError | undefined
   /** The kinds of operation that have failed and not succeeded since. A database may reopen and still reject them. */
-  readonly #refused = new Set<'read' | 'write'>()
+  readonly #failedOperations = new Set<'read' | 'write'>()
   /** The number of recoveries so far. A recovery invalidates all open cursors. */
   #recoveries = 0
   readonly #stopping = new AbortController()
   /** The shared wait for the next try. */
   #pause: Promise<void> | undefined
 
-  constructor(store: Store, clock: Clock, retryMs: number, full: Full) {
+  constructor(store: Store, clock: Clock, retryMs: number, onBlocked: BlockedListener) {
     this.store = store
     this.#clock = clock
     this.#retryMs = retryMs
-    this.#full = full
+    this.#onBlocked = onBlocked
   }
 
   /** The error that is blocking writes, if any. */
-  get writesWait(): CarillonError | undefined {
-    return this.#why
+  get writesBlockedBy(): CarillonError | undefined {
+    return this.#blockedBy
   }
 
   write(ops: readonly StoreOp[], sync: boolean): Promise<void> {
-    return this.#patiently(() => this.store.write(ops, { sync }))
+    return this.#retryWrite(() => this.store.write(ops, { sync }))
   }
 
   clear(range: KeyRange): Promise<void> {
-    return this.#patiently(() => this.store.clear(range))
+    return this.#retryWrite(() => this.store.clear(range))
   }
 
   getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
-    return this.#rereading(() => this.store.getMany(keys))
+    return this.#retryRead(() => this.store.getMany(keys))
   }
 
   /** Opens an ascending cursor. If the store is reopened, the cursor resumes on a newer snapshot. */
@@ -69,7 +69,7 @@ export class RetryingStore {
     let { gte } = options
     return {
       next: max =>
-        this.#rereading(async () => {
+        this.#retryRead(async () => {
           if (recoveries !== this.#recoveries) {
             await inner.close().catch(() => undefined)
             inner = this.store.cursor({ ...options, gte })
@@ -84,24 +84,24 @@ export class RetryingStore {
     }
   }
 
-  async #rereading<T>(read: () => Promise<T>): Promise<T> {
+  async #retryRead<T>(read: () => Promise<T>): Promise<T> {
     for (;;) {
       const recoveries = this.#recoveries
       try {
         const value = await read()
-        this.#carriedOut('read')
+        this.#onSuccess('read')
         return value
       } catch (error) {
         if (this.#stopping.signal.aborted) throw error
         if (isCarillonError(error, 'STORE_UNREACHABLE')) {
-          this.#refused.add('read')
+          this.#failedOperations.add('read')
           // Writes would not get through, either.
           this.#recovery ??= this.#recover(error)
           await this.#recovery
           continue
         }
-        if (isPassing(error)) {
-          await this.#retry()
+        if (isTransientStoreError(error)) {
+          await this.#waitForRetry()
           this.#recoveries++
           continue
         }
@@ -112,18 +112,18 @@ export class RetryingStore {
     }
   }
 
-  async #patiently(carryOut: () => Promise<void>): Promise<void> {
+  async #retryWrite(operation: () => Promise<void>): Promise<void> {
     for (;;) {
       if (this.#recovery !== undefined) await this.#recovery
       try {
-        await carryOut()
-        return this.#carriedOut('write')
+        await operation()
+        return this.#onSuccess('write')
       } catch (error) {
-        const isGivenUp = this.#stopping.signal.aborted || !isPassing(error)
-        if (isGivenUp && this.#recovery === undefined) this.#isOver()
-        if (!isPassing(error)) throw error
-        if (this.#stopping.signal.aborted) throw stoppedMeanwhile(error)
-        this.#refused.add('write')
+        const isGivenUp = this.#stopping.signal.aborted || !isTransientStoreError(error)
+        if (isGivenUp && this.#recovery === undefined) this.#clearFailure()
+        if (!isTransientStoreError(error)) throw error
+        if (this.#stopping.signal.aborted) throw stoppedWhileBlockedError(error)
+        this.#failedOperations.add('write')
         this.#recovery ??= this.#recover(error)
       }
     }
@@ -134,34 +134,34 @@ export class RetryingStore {
     this.#stopping.abort()
   }
 
-  #carriedOut(what: 'read' | 'write'): void {
-    if (this.#why === undefined || this.#recovery !== undefined) return
-    this.#refused.delete(what)
-    if (this.#refused.size === 0) this.#isOver()
+  #onSuccess(what: 'read' | 'write'): void {
+    if (this.#blockedBy === undefined || this.#recovery !== undefined) return
+    this.#failedOperations.delete(what)
+    if (this.#failedOperations.size === 0) this.#clearFailure()
   }
 
-  #isOver(): void {
-    this.#refused.clear()
-    if (this.#why !== undefined) this.#waitFor(undefined)
+  #clearFailure(): void {
+    this.#failedOperations.clear()
+    if (this.#blockedBy !== undefined) this.#setBlocked(undefined)
   }
 
-  async #recover(why: CarillonError): Promise<void> {
-    if (why.code !== this.#why?.code) this.#waitFor(why)
+  async #recover(failure: CarillonError): Promise<void> {
+    if (failure.code !== this.#blockedBy?.code) this.#setBlocked(failure)
     try {
       for (;;) {
-        await this.#retry()
-        if (this.#stopping.signal.aborted) throw stoppedMeanwhile(this.#why ?? why)
+        await this.#waitForRetry()
+        if (this.#stopping.signal.aborted) throw stoppedWhileBlockedError(this.#blockedBy ?? failure)
         try {
           await this.store.reopen()
           return
         } catch (error) {
-          if (!isPassing(error)) throw error
+          if (!isTransientStoreError(error)) throw error
           // The cause can change, for example from a full database to an unreachable one.
-          if (error.code !== this.#why?.code) this.#waitFor(error)
+          if (error.code !== this.#blockedBy?.code) this.#setBlocked(error)
         }
       }
     } catch (error) {
-      this.#isOver()
+      this.#clearFailure()
       throw error
     } finally {
       this.#recoveries++
@@ -169,13 +169,13 @@ export class RetryingStore {
     }
   }
 
-  #waitFor(why: CarillonError | undefined): void {
-    this.#why = why
-    this.#full(why)
+  #setBlocked(failure: CarillonError | undefined): void {
+    this.#blockedBy = failure
+    this.#onBlocked(failure)
   }
 
   /** Waits for the retry delay. All waiters share one timer. */
-  #retry(): Promise<void> {
+  #waitForRetry(): Promise<void> {
     this.#pause ??= sleep(this.#clock, this.#retryMs, this.#stopping.signal).then(() => {
       this.#pause = undefined
     })
@@ -183,74 +183,76 @@ export class RetryingStore {
   }
 }
 
-function stoppedMeanwhile(why: CarillonError): CarillonError {
-  const state = why.code === 'STORE_FULL' ? 'the disk was full' : 'the database was unreachable'
-  return new CarillonError(why.code, `The node stopped while ${state}. Unacknowledged changes are lost.`)
+function stoppedWhileBlockedError(failure: CarillonError): CarillonError {
+  const state = failure.code === 'STORE_FULL' ? 'the disk was full' : 'the database was unreachable'
+  return new CarillonError(failure.code, `The node stopped while ${state}. Unacknowledged changes are lost.`)
 }
 
 // --- Reads for API calls. They time out while the database is unreachable, whereas the engine's own reads wait
 // indefinitely. A new read starts only once the database is back, so that retried calls do not pile up.
 
-interface Waiting {
+interface PendingRead {
   /** The time of the call, in monotonic ms. */
   readonly since: number
   /** The timeout. It is set once the database is found to be unreachable. */
   timer: Timer | undefined
-  hasWaited: boolean
+  hasTimedOut: boolean
   /** Starts the read. Undefined once the read has started. */
   begin: (() => void) | undefined
-  readonly refuse: (error: CarillonError) => void
+  readonly reject: (error: CarillonError) => void
 }
 
 export class CallerReads {
   readonly #clock: Clock
-  readonly #patienceMs: number
-  readonly #waiting = new Set<Waiting>()
-  #away: CarillonError | undefined
+  readonly #timeoutMs: number
+  readonly #waiting = new Set<PendingRead>()
+  #unreachableError: CarillonError | undefined
 
-  constructor(clock: Clock, patienceMs: number) {
+  constructor(clock: Clock, timeoutMs: number) {
     this.#clock = clock
-    this.#patienceMs = patienceMs
+    this.#timeoutMs = timeoutMs
   }
 
   /**
    * Sets or clears the store's current failure. Only an unreachable store blocks reads, because a full store is still
    * readable.
    */
-  storeWaits(why: CarillonError | undefined): void {
-    this.#away = isCarillonError(why, 'STORE_UNREACHABLE') ? why : undefined
-    for (const each of this.#waiting) this.#look(each)
+  setStoreFailure(failure: CarillonError | undefined): void {
+    this.#unreachableError = isCarillonError(failure, 'STORE_UNREACHABLE') ? failure : undefined
+    for (const each of this.#waiting) this.#startOrTimeOut(each)
   }
 
   /** Runs `read`. If the database is unreachable, rejects with STORE_UNREACHABLE `timeoutMs` after the call. */
-  patiently<T>(read: () => Promise<T>): Promise<T> {
+  withTimeout<T>(read: () => Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      const over = (): void => {
+      const cleanUp = (): void => {
         waiting.timer?.cancel()
         this.#waiting.delete(waiting)
       }
-      const begin = (): void => void read().then(resolve, reject).finally(over)
+      const begin = (): void => void read().then(resolve, reject).finally(cleanUp)
       const since = this.#clock.monotonic()
-      const waiting: Waiting = { since, timer: undefined, hasWaited: false, begin, refuse: reject }
+      const waiting: PendingRead = { since, timer: undefined, hasTimedOut: false, begin, reject: reject }
       this.#waiting.add(waiting)
-      this.#look(waiting)
+      this.#startOrTimeOut(waiting)
     })
   }
 
-  #look(waiting: Waiting): void {
-    const why = this.#away
-    if (why === undefined) {
+  #startOrTimeOut(waiting: PendingRead): void {
+    const failure = this.#unreachableError
+    if (failure === undefined) {
       const { begin } = waiting
       waiting.begin = undefined
       begin?.()
-    } else if (waiting.hasWaited) {
+    } else if (waiting.hasTimedOut) {
       this.#waiting.delete(waiting)
-      waiting.refuse(new CarillonError(why.code, `${withFullStop(why.message)} ${NOT_READ}`, { cause: why }))
+      waiting.reject(
+        new CarillonError(failure.code, `${withFullStop(failure.message)} ${NOT_READ}`, { cause: failure }),
+      )
     } else {
       const waited = this.#clock.monotonic() - waiting.since
-      waiting.timer ??= this.#clock.setTimer(Math.max(0, this.#patienceMs - waited), () => {
-        waiting.hasWaited = true
-        this.#look(waiting)
+      waiting.timer ??= this.#clock.setTimer(Math.max(0, this.#timeoutMs - waited), () => {
+        waiting.hasTimedOut = true
+        this.#startOrTimeOut(waiting)
       })
     }
   }

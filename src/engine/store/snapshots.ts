@@ -7,22 +7,22 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { ByteWriter, readable } from '../../lib/bytes.ts'
+import { ByteWriter, tryDecode } from '../../lib/bytes.ts'
 import { hasEnded } from '../../model/task/merge.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { KeyRange, StoreOp } from '../../ports/store.ts'
 import { readEntries } from './index-reader.ts'
-import { allOf, allOfRange, rangeOfKey, taskIdOf, taskKey } from './keys.ts'
+import { keysOfRange, keysWithPrefix, rangeOfKey, taskIdOf, taskKey } from './keys.ts'
 import type { Memtable } from './memtable.ts'
 import { decodeSnapshot, encodeSnapshot } from './record-codec.ts'
 import type { RetryingStore } from './retrying-store.ts'
-import type { RangeClearing, Spiller } from './spill.ts'
+import type { IndexFlusher, RangeClearing } from './spill.ts'
 
 interface SnapshotParts<R extends Run> {
   readonly index: RetryingStore
   readonly memory: Memtable<R>
   readonly clearing: RangeClearing
-  readonly spiller: () => Spiller<R>
+  readonly flusher: () => IndexFlusher<R>
   readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
 }
 
@@ -33,7 +33,7 @@ type Overlay = Map<string, Uint8Array | null>
 const SAVED_BYTES_MAX = 512 * 1024 * 1024
 /** Approximate memory of an overlay entry without its value, bytes. */
 const ENTRY_BYTES = 150
-const TASK_PREFIX = allOf('t').gte[0]
+const TASK_PREFIX = keysWithPrefix('t').gte[0]
 
 /** The open snapshots of a store. Flushes write to the index through this class. */
 export class Snapshots<R extends Run> {
@@ -78,9 +78,9 @@ export class Snapshot<R extends Run> {
     this.#parts = parts
     this.#closed = closed
     const { memory, clearing } = parts
-    const spiller = parts.spiller()
+    const flusher = parts.flusher()
     if (ranges.some(range => clearing.has(range))) throw snapshotLost('tasks are moving to another node')
-    this.#batchWritten = spiller.batchWritten()
+    this.#batchWritten = flusher.batchWritten()
     for (const range of ranges) this.#overlays.set(range, new Map())
     for (const { range, id } of memory.tombstones.values()) this.#overlays.get(range)?.set(id, null)
     const out = new ByteWriter(4096)
@@ -89,7 +89,7 @@ export class Snapshot<R extends Run> {
     for (const { record } of memory.ended()) save(record)
     for (const [, { outbox }] of memory.ranges()) for (const record of outbox.values()) save(record)
     for (const record of memory.live.values()) {
-      const isIndexed = record.segment === 0 && !Number.isNaN(record.indexedDue) && !spiller.isWriting(record)
+      const isIndexed = record.segment === 0 && !Number.isNaN(record.indexedDue) && !flusher.isWriting(record)
       // The start of a run is journaled lazily, so the index may lack it.
       if (!isIndexed || record.runs.length > 0) save(record)
     }
@@ -98,7 +98,7 @@ export class Snapshot<R extends Run> {
   /** The live records of a range, including its outbox, in the order of their ids. `after` is exclusive. */
   async *records(range: number, after: string, readAhead: number): AsyncGenerator<TaskRecord<R>> {
     await this.#batchWritten
-    const { lt } = allOfRange('t', range)
+    const { lt } = keysOfRange('t', range)
     for (let from: string | undefined = after; from !== undefined; ) {
       const read = await readEntries(this.#parts.index, taskKey(range, `${from}\0`), lt, readAhead)
       const page: Overlay = new Map(read.entries.map(([key, value]) => [taskIdOf(key), value]))
@@ -157,7 +157,7 @@ export class Snapshot<R extends Run> {
   #decode(range: number, id: string, value: Uint8Array | null | undefined): TaskRecord<R> | undefined {
     if (value === null || value === undefined) return undefined
     const { memory, makeRun } = this.#parts
-    const record = readable(() => decodeSnapshot(value, range, makeRun))
+    const record = tryDecode(() => decodeSnapshot(value, range, makeRun))
     if (record === undefined)
       throw new CarillonError('STORE_CORRUPT', `The stored data of task "${id}" is corrupt.`)
     record.outbox = memory.isOutbox(range, id)

@@ -12,15 +12,15 @@
  * ahead of its version vector. That is safe, because replay skips the changes that a record already includes.
  */
 
-import { type CarillonError, isPassing, storeFailed } from '../../errors.ts'
+import { type CarillonError, isTransientStoreError, storeFailed } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import type { KeyRange, StoreOp } from '../../ports/store.ts'
-import type { History } from './history/ended-runs.ts'
+import type { RecentResults } from './history/ended-runs.ts'
 import type { NewestIds, NextDue } from './index-bounds.ts'
 import type { Journal, JournalSegment } from './journal.ts'
-import { allOfRange, dueKey, journalKey, META_KEY, taskKey } from './keys.ts'
-import type { Memtable, UnspilledRecords } from './memtable.ts'
+import { dueKey, journalKey, keysOfRange, META_KEY, taskKey } from './keys.ts'
+import type { Memtable, UnflushedRecords } from './memtable.ts'
 import { encodeMeta, type Meta } from './meta.ts'
 import { encodeSnapshot } from './record-codec.ts'
 import type { RetryingStore } from './retrying-store.ts'
@@ -28,14 +28,14 @@ import type { RetryingStore } from './retrying-store.ts'
 const CHUNK_RECORDS = 500
 const CHUNK_BYTES = 1024 * 1024
 /** The number of recent chunks whose records are tracked. An index read that overlaps more chunks is repeated. */
-const CHUNKS_KNOWN = 8
+const TRACKED_CHUNKS_MAX = 8
 
-interface SpillParts<R extends Run> {
+interface IndexFlusherParts<R extends Run> {
   readonly store: Pick<RetryingStore, 'write' | 'clear'>
   readonly journal: Journal
-  readonly unspilled: UnspilledRecords<R>
+  readonly unflushed: UnflushedRecords<R>
   readonly memory: Memtable<R>
-  readonly history: History
+  readonly history: RecentResults
   readonly meta: Meta
   readonly clearing: RangeClearing
   readonly newest: NewestIds
@@ -47,14 +47,14 @@ interface SpillParts<R extends Run> {
   /** Returns the writes that persist the version vectors and the request log before the segment is deleted. */
   segmentOps(segment: JournalSegment): StoreOp[]
   /** Called after a record was written to the index. The record may have changed since it was encoded. */
-  spilled(record: TaskRecord<R>): void
+  onFlushed(record: TaskRecord<R>): void
   failed(error: CarillonError): void
   /** Called when a flush ends, so that the next one can start and waiting callers can resume. */
   done(): void
 }
 
-export class Spiller<R extends Run> {
-  readonly #parts: SpillParts<R>
+export class IndexFlusher<R extends Run> {
+  readonly #parts: IndexFlusherParts<R>
   readonly #out = new ByteWriter(4096)
   #running: Promise<void> | undefined
   #stopped = false
@@ -66,7 +66,7 @@ export class Spiller<R extends Run> {
   /** The number of batches written. Readers compare it to detect a concurrent flush. */
   count = 0
 
-  constructor(parts: SpillParts<R>) {
+  constructor(parts: IndexFlusherParts<R>) {
     this.#parts = parts
   }
 
@@ -100,7 +100,7 @@ export class Spiller<R extends Run> {
     if (!clearing.isDue && this.#nextSegment() === undefined) return
     this.#running = this.#run()
       .catch((error: unknown) => {
-        if (this.#stopped && isPassing(error)) return
+        if (this.#stopped && isTransientStoreError(error)) return
         this.#parts.failed(storeFailed('Cannot write tasks from memory to storage', error))
       })
       .finally(() => {
@@ -112,7 +112,7 @@ export class Spiller<R extends Run> {
 
   #nextSegment(): JournalSegment | undefined {
     const { journal, isSegmentApplied } = this.#parts
-    const segment = journal.oldestRested
+    const segment = journal.oldestFlushable
     return segment !== undefined && isSegmentApplied(segment.number) ? segment : undefined
   }
 
@@ -128,37 +128,38 @@ export class Spiller<R extends Run> {
 
   /** Flushes a single segment, so that callers of `idle` can run between segments. */
   async #run(): Promise<void> {
-    const { unspilled } = this.#parts
-    await this.#clear()
+    const { unflushed: unspilled } = this.#parts
+    await this.#clearDeletedRanges()
     const segment = this.#nextSegment()
     if (segment === undefined || this.#stopped) return
-    await this.#drained()
+    await this.#drainJournal()
     const records = unspilled.listOf(segment.number)
-    for (let at = 0; at < records.length && !this.#stopped; ) at = await this.#write(this.#chunk(records, at))
+    for (let at = 0; at < records.length && !this.#stopped; )
+      at = await this.#trackBatch(this.#writeChunk(records, at))
     // Ranges deleted meanwhile are cleared before this segment's last batch.
-    await this.#clear()
+    await this.#clearDeletedRanges()
     if (this.#stopped) return
-    await this.#write(this.#finish(segment))
+    await this.#trackBatch(this.#writeLastBatch(segment))
   }
 
-  #write<T>(batch: Promise<T>): Promise<T> {
+  #trackBatch<T>(batch: Promise<T>): Promise<T> {
     this.#batch = batch
     return batch
   }
 
   /** Records a completed batch. Without `chunk`, the batch may have changed any record. */
-  #written(chunk?: readonly TaskRecord<R>[]): void {
+  #onBatchWritten(chunk?: readonly TaskRecord<R>[]): void {
     this.count++
-    this.#chunks = chunk === undefined ? [] : [...this.#chunks.slice(1 - CHUNKS_KNOWN), chunk]
+    this.#chunks = chunk === undefined ? [] : [...this.#chunks.slice(1 - TRACKED_CHUNKS_MAX), chunk]
   }
 
   /** Clears deleted ranges before any later record is written. */
-  async #clear(): Promise<void> {
+  async #clearDeletedRanges(): Promise<void> {
     const { clearing, store } = this.#parts
     while (clearing.isDue && !this.#stopped) {
       const ranges = clearing.pending
-      await this.#writePastRuns()
-      await clearing.carryOut(ranges, store, () => this.#written())
+      await this.#writeRunHistory()
+      await clearing.clearRanges(ranges, store, () => this.#onBatchWritten())
     }
   }
 
@@ -166,31 +167,31 @@ export class Spiller<R extends Run> {
    * Syncs the journal and writes the run history. This must precede clearing a range, because replay needs the records
    * to rebuild the history.
    */
-  async #writePastRuns(): Promise<void> {
+  async #writeRunHistory(): Promise<void> {
     const { store, journal, history } = this.#parts
-    const { past } = history
-    if (past === undefined) return this.#drained()
+    const { runHistory: past } = history
+    if (past === undefined) return this.#drainJournal()
     await past.load()
     const { ops, stored } = past.takeOps(journal.appendedSeq)
-    await this.#drained()
+    await this.#drainJournal()
     await store.write(ops, true)
     stored()
   }
 
   /** Waits for the journal to sync. Unlike API calls, a flush does not time out on a full disk. */
-  async #drained(): Promise<void> {
+  async #drainJournal(): Promise<void> {
     for (;;) {
       try {
         return await this.#parts.journal.drain()
       } catch (error) {
-        if (this.#stopped || !isPassing(error)) throw error
+        if (this.#stopped || !isTransientStoreError(error)) throw error
       }
     }
   }
 
   /** Writes a chunk of the records, and returns where the next begins. */
-  async #chunk(records: readonly TaskRecord<R>[], from: number): Promise<number> {
-    const { store, unspilled, memory, actorOps, spilled } = this.#parts
+  async #writeChunk(records: readonly TaskRecord<R>[], from: number): Promise<number> {
+    const { store, unflushed: unspilled, memory, actorOps, onFlushed: spilled } = this.#parts
     const ops: StoreOp[] = []
     const chunk: TaskRecord<R>[] = []
     let bytes = 0
@@ -204,9 +205,9 @@ export class Spiller<R extends Run> {
     }
     if (chunk.length === 0) return at
     this.#writing = new Set(chunk)
-    await this.#drained()
+    await this.#drainJournal()
     await store.write([...actorOps(), ...ops], false)
-    this.#written(chunk)
+    this.#onBatchWritten(chunk)
     this.#writing = new Set()
     for (const record of chunk) if (!record.gone) spilled(record)
     return at
@@ -215,7 +216,7 @@ export class Spiller<R extends Run> {
   /** Adds the operations that bring the index's copy of a record up to date. Returns their size, roughly. */
   #put(record: TaskRecord<R>, ops: StoreOp[]): number {
     const { range, id } = record
-    this.#parts.newest.note(range, id)
+    this.#parts.newest.raiseBound(range, id)
     const indexedDue = this.#indexedDueOf(record)
     const value = encodeSnapshot(this.#out, record)
     const due = this.#parts.memory.dueOf(record)
@@ -223,7 +224,7 @@ export class Spiller<R extends Run> {
     if (due !== indexedDue) {
       if (Number.isFinite(indexedDue)) ops.push({ type: 'del', key: dueKey(range, indexedDue, id) })
       if (due !== NEVER) {
-        this.#parts.nextDue.note(range, due)
+        this.#parts.nextDue.lowerBound(range, due)
         ops.push({ type: 'put', key: dueKey(range, due, id), value: NO_VALUE })
       }
     }
@@ -249,12 +250,12 @@ export class Spiller<R extends Run> {
    * Writes the last batch, with deletions, recent results, run history, the version vector and the new start of the
    * journal.
    */
-  async #finish(segment: JournalSegment): Promise<void> {
+  async #writeLastBatch(segment: JournalSegment): Promise<void> {
     const { store, journal, memory, history, meta } = this.#parts
     const { tombstones } = memory
     const ops: StoreOp[] = []
     const ended: TaskRecord<R>[] = []
-    await history.past?.load()
+    await history.runHistory?.load()
     for (const record of tombstones.values()) {
       if (record.segment > segment.number) continue
       ended.push(record)
@@ -265,16 +266,16 @@ export class Spiller<R extends Run> {
       // Both keys are being deleted, so a new record with this ID must write them again.
       record.indexedDue = Number.NaN
     }
-    const kept = history.takeOps(this.#out)
-    const past = history.past?.takeOps(journal.appendedSeq)
-    ops.push(...kept.ops, ...(past?.ops ?? []))
+    const results = history.takeOps(this.#out)
+    const past = history.runHistory?.takeOps(journal.appendedSeq)
+    ops.push(...results.ops, ...(past?.ops ?? []))
     const journalFrom = segment.lastSeq + 1
     ops.push(...this.#parts.segmentOps(segment))
     ops.push({ type: 'put', key: META_KEY, value: encodeMeta({ ...meta, journalFrom }) })
-    await this.#drained()
+    await this.#drainJournal()
     await store.write([...this.#parts.actorOps(), ...ops], true)
-    this.#written()
-    kept.stored()
+    this.#onBatchWritten()
+    results.stored()
     past?.stored()
     for (const record of ended) {
       const key = memory.keyOf(record)
@@ -291,7 +292,7 @@ const NO_VALUE = new Uint8Array(0)
 // deletion is synced to the journal, and before any newer record is flushed. Clearing it again after a crash is safe:
 // segments are flushed in order, so all newer records are still in the journal.
 
-const LETTERS = ['t', 'd', 'e', 'r'] as const
+const RANGE_KEY_PREFIXES = ['t', 'd', 'e', 'r'] as const
 
 interface Clearable {
   clear(range: KeyRange): Promise<void>
@@ -320,7 +321,11 @@ export class RangeClearing {
   }
 
   /** Clears ranges that were pending before the journal was synced; calls `changed` after each. */
-  async carryOut(ranges: ReadonlyMap<number, number>, store: Clearable, changed: () => void): Promise<void> {
+  async clearRanges(
+    ranges: ReadonlyMap<number, number>,
+    store: Clearable,
+    changed: () => void,
+  ): Promise<void> {
     for (const [range, times] of ranges) {
       await clearRange(store, range)
       // The range may have come back meanwhile, and been deleted once more.
@@ -332,5 +337,5 @@ export class RangeClearing {
 
 /** Deletes a range's tasks, due times and recent results from the index. */
 export async function clearRange(store: Clearable, range: number): Promise<void> {
-  for (const letter of LETTERS) await store.clear(allOfRange(letter, range))
+  for (const letter of RANGE_KEY_PREFIXES) await store.clear(keysOfRange(letter, range))
 }

@@ -35,7 +35,7 @@ export function stage<R extends Run>(
 }
 
 export function unstage<R extends Run>(store: TaskStore<R>, parts: readonly TaskRecord<R>[]): void {
-  for (const part of parts) if (!store.working(part).gone) store.updated(part, { dropped: true })
+  for (const part of parts) if (!store.workingCopyOf(part).gone) store.updated(part, { dropped: true })
 }
 
 /** The items of a range that are in memory, including those whose removal is only proposed. */

@@ -13,12 +13,12 @@
  */
 
 import { type CarillonError, invariant } from '../../errors.ts'
-import { idHeadOf } from '../../lib/id-generator.ts'
+import { idTimePrefix } from '../../lib/id-generator.ts'
 import { type Update, writeCreated, writeEnded, writeUpdate } from '../../model/task/change.ts'
 import { hashText, isFollowUpId } from '../../model/task/derived-ids.ts'
 import type { Lack } from '../../model/task/lost-changes.ts'
 import { isStrict } from '../../model/task/policy.ts'
-import type { Fate, Run, TaskRecord } from '../../model/task/record.ts'
+import type { ProposalOutcome, Run, TaskRecord } from '../../model/task/record.ts'
 import { stagedItems } from '../../model/task/staged.ts'
 import { isRunEnd } from '../../model/task/states.ts'
 import type { Actors } from '../../model/task/versions.ts'
@@ -28,35 +28,35 @@ import type { Store, StoreCursor, StoreOp } from '../../ports/store.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import type { Subject } from './drafts.ts'
 import type { EndedRun } from './history/ended-run.ts'
-import type { HistoryOptions } from './history/ended-runs.ts'
-import { History } from './history/ended-runs.ts'
-import type { PastRunsOptions } from './history/options.ts'
-import { PastCopies } from './history/past-copies.ts'
-import { PastReader } from './history/past-reader.ts'
-import { PastRuns } from './history/past-runs.ts'
+import type { RecentResultsOptions } from './history/ended-runs.ts'
+import { RecentResults } from './history/ended-runs.ts'
+import type { RunHistoryOptions } from './history/options.ts'
+import { HistoryTransfer } from './history/past-copies.ts'
+import { HistoryReader } from './history/past-reader.ts'
+import { RunHistoryStore } from './history/past-runs.ts'
 import { NewestIds, NextDue } from './index-bounds.ts'
 import { type DueEntry, IndexReader, type RecordKey } from './index-reader.ts'
 import type { JournalOptions } from './journal.ts'
-import { ADOPTED_SEGMENT, type AfterSync, Journal } from './journal.ts'
-import { Memtable, UnspilledRecords } from './memtable.ts'
+import { type AfterSync, Journal, REPLAYED_SEGMENT } from './journal.ts'
+import { Memtable, UnflushedRecords } from './memtable.ts'
 import type { MeshRecordsHost } from './mesh-records.ts'
 import { MeshRecords } from './mesh-records.ts'
-import { MeshRequests } from './mesh-request-log.ts'
-import { actorOps, endInOrder, type Identity, startIdentity } from './meta.ts'
-import { AloneChanges, type ChangeSink, MeshChanges, type OwnChanges } from './own-changes.ts'
+import { MeshRequestLog } from './mesh-request-log.ts'
+import { actorOps, type Identity, markCleanShutdown, startIdentity } from './meta.ts'
+import { type ChangeSink, type LocalChanges, MeshChanges, StandaloneChanges } from './own-changes.ts'
 import { hasGap } from './replay.ts'
 import { RequestLog, type Requests } from './request-log.ts'
-import { AloneStart, MeshStart, type RestartData } from './restart-data.ts'
+import { MeshRestartData, type RestartData, StandaloneRestartData } from './restart-data.ts'
 import { CallerReads, RetryingStore, type SharedStore } from './retrying-store.ts'
 import { Snapshots } from './snapshots.ts'
-import { RangeClearing, Spiller } from './spill.ts'
+import { IndexFlusher, RangeClearing } from './spill.ts'
 
 export interface TaskStoreOptions {
   readonly ranges: number
   readonly journal: JournalOptions
-  readonly history: HistoryOptions
+  readonly history: RecentResultsOptions
   /** The run history's limits. Undefined disables the run history. */
-  readonly past?: PastRunsOptions | undefined
+  readonly past?: RunHistoryOptions | undefined
   /** How long a requestId is remembered, ms. */
   readonly requestWindowMs: number
   /** The interval between write retries while the disk is full. */
@@ -117,22 +117,22 @@ interface Ports {
 }
 
 /** Startup needs hundreds of database reads. Concurrent reads share a round trip. */
-const READS_AT_ONCE = 256
+const STARTUP_READ_CONCURRENCY = 256
 const STRICT = { policy: { guarantee: 'exactly-once' } } as const
 const NOT_STRICT = { policy: { guarantee: 'at-least-once' } } as const
 const NO_RECORDS: ReadonlySet<never> = new Set()
 
 export class TaskStore<R extends Run> {
   readonly options: TaskStoreOptions
-  readonly history: History
+  readonly history: RecentResults
   readonly requests: Requests
   readonly #ports: Ports
   readonly #host: TaskStoreHost<R>
-  readonly #unspilled = new UnspilledRecords<R>()
+  readonly #unflushed = new UnflushedRecords<R>()
   readonly #retrying: RetryingStore
   readonly #callerReads: CallerReads
-  readonly #pastReader: PastReader | undefined
-  readonly copies: PastCopies | undefined
+  readonly #historyReader: HistoryReader | undefined
+  readonly historyTransfer: HistoryTransfer | undefined
   readonly #clearing = new RangeClearing()
   readonly #restartData: RestartData
   /** The dead tasks that were evicted during replay. Undefined after startup. */
@@ -142,10 +142,10 @@ export class TaskStore<R extends Run> {
   #memory!: Memtable<R>
   #journal!: Journal
   #identity!: Identity
-  #changes!: OwnChanges
+  #changes!: LocalChanges
   #mesh: MeshRecords<R> | undefined
   #reader!: IndexReader<R>
-  #spiller!: Spiller<R>
+  #flusher!: IndexFlusher<R>
   #snapshots!: Snapshots<R>
   /** The number of entries of the actor table that are on disk. */
   #actorsStored = 0
@@ -155,25 +155,26 @@ export class TaskStore<R extends Run> {
     this.options = options
     this.#host = host
     if (options.replicated) {
-      const requests = new MeshRequests(options.requestWindowMs)
+      const requests = new MeshRequestLog(options.requestWindowMs)
       this.requests = requests
-      this.#restartData = new MeshStart(requests)
+      this.#restartData = new MeshRestartData(requests)
     } else {
       const requests = new RequestLog(options.requestWindowMs)
       this.requests = requests
-      this.#restartData = new AloneStart(requests)
+      this.#restartData = new StandaloneRestartData(requests)
     }
     this.#callerReads = new CallerReads(ports.clock, options.journal.fullPatienceMs)
     this.#retrying = new RetryingStore(ports.store, ports.clock, options.fullRetryMs, why => {
       // The journal does not exist yet during the first reads at startup.
-      this.#journal?.setFull(why)
-      this.#callerReads.storeWaits(why)
+      this.#journal?.setBlocked(why)
+      this.#callerReads.setStoreFailure(why)
       host.full(why)
     })
-    const past = options.past && new PastRuns(options.past, ports.clock, this.#retrying)
-    this.history = new History(options.history, taskId => this.#evictedDead(taskId), past)
-    this.#pastReader = past && new PastReader(past, this.#retrying)
-    this.copies = past && new PastCopies(past, this.#pastReader as PastReader, this.#retrying)
+    const past = options.past && new RunHistoryStore(options.past, ports.clock, this.#retrying)
+    this.history = new RecentResults(options.history, taskId => this.#evictedDead(taskId), past)
+    this.#historyReader = past && new HistoryReader(past, this.#retrying)
+    this.historyTransfer =
+      past && new HistoryTransfer(past, this.#historyReader as HistoryReader, this.#retrying)
   }
 
   /** Starts a new boot on the open store, and replays the journal. */
@@ -181,8 +182,8 @@ export class TaskStore<R extends Run> {
     const { store, clock, random } = this.#ports
     const { repair, ranges, replicated, endedKeepMs, isInDatabase, journal } = this.options
     // A power failure can also leave gaps on a local disk, unless every commit is synced.
-    const goesOnBehindGaps = (isInDatabase || journal.durability === 'interval') && (await hasGap(store))
-    const renew = repair || (replicated && goesOnBehindGaps)
+    const toleratesGaps = (isInDatabase || journal.durability === 'interval') && (await hasGap(store))
+    const renew = repair || (replicated && toleratesGaps)
     const identity = await startIdentity({ store, random }, { ranges, renew, replicated })
     this.#identity = identity
     this.#actorsStored = identity.startIds.count
@@ -197,42 +198,44 @@ export class TaskStore<R extends Run> {
       history,
       clearing: this.#clearing,
       newest: this.#newest,
-      spiller: () => this.#spiller,
+      flusher: () => this.#flusher,
       makeRun,
       release: record => this.release(record),
       repair,
     })
-    await history.past?.open(identity.actor.startId, this.#host.node ?? identity.meta.store)
-    if (history.past !== undefined) history.past.startNodes.actors = identity.startIds
-    await this.#reader.adoptHistory()
+    await history.runHistory?.open(identity.actor.startId, this.#host.node ?? identity.meta.store)
+    if (history.runHistory !== undefined) history.runHistory.startNodes.actors = identity.startIds
+    await this.#reader.loadRecentResults()
     const now = clock.now()
     const input = {
       ...{ store, identity, memory, requests, history, makeRun, now },
-      ...{ repair, goesOnBehindGaps, isInDatabase },
+      ...{ repair, toleratesGaps: toleratesGaps, isInDatabase },
     }
-    const replayed = await this.#restartData.replay(input, this.#unspilled)
+    const replayed = await this.#restartData.replay(input, this.#unflushed)
     this.#journal = new Journal({ store: this.#retrying, clock }, this.options.journal, this.#host, {
       actor: identity.actor,
       seq: replayed.nextSeq,
       ranges: identity.meta.ranges,
       states: this.#restartData.snapshots(() => this.#host.rangeStates?.() ?? []),
     })
-    this.#adopt()
+    this.#markReplayedUnflushed()
     if (replayed.nextSeq > replayed.firstSeq) {
       const states = this.#restartData.adoptedStates
-      this.#journal.adopt({ ...replayed, lastSeq: replayed.nextSeq - 1, states })
+      this.#journal.addReplayedSegment({ ...replayed, lastSeq: replayed.nextSeq - 1, states })
     }
-    this.#prepare(identity)
-    const atOnce = isInDatabase ? READS_AT_ONCE : 1
+    this.#prepareWrites(identity)
+    const concurrency = isInDatabase ? STARTUP_READ_CONCURRENCY : 1
     const count = identity.meta.ranges
-    const withRecords = replicated ? await this.#reader.rangesWithRecords(count, atOnce) : new Set<number>()
+    const withRecords = replicated
+      ? await this.#reader.rangesWithRecords(count, concurrency)
+      : new Set<number>()
     // Let the due loader skip the empty ranges.
     for (let range = 0; replicated && range < count; range++)
-      if (!withRecords.has(range)) this.nextDue.lookFor(range)
-    await this.#newest.read(store, withRecords, idHeadOf(now), atOnce)
+      if (!withRecords.has(range)) this.nextDue.resetBound(range)
+    await this.#newest.read(store, withRecords, idTimePrefix(now), concurrency)
     for (const [range] of memory.ranges()) withRecords.add(range)
     // A range without tasks can still have run history.
-    if (replicated) await this.copies?.open([...withRecords, ...this.#restartData.states.keys()])
+    if (replicated) await this.historyTransfer?.open([...withRecords, ...this.#restartData.states.keys()])
     const evictedDead = this.#evictedEarly ?? []
     this.#evictedEarly = undefined
     const { changes: replayedChanges, cut, lack } = replayed
@@ -248,44 +251,44 @@ export class TaskStore<R extends Run> {
   }
 
   /** Marks all replayed records as unflushed. */
-  #adopt(): void {
+  #markReplayedUnflushed(): void {
     const { live, tombstones } = this.#memory
-    for (const record of live.values()) this.#unspilled.add(record, ADOPTED_SEGMENT)
+    for (const record of live.values()) this.#unflushed.add(record, REPLAYED_SEGMENT)
     for (const [, records] of this.#memory.ranges()) {
       for (const record of [...records.outbox.values(), ...records.ended.values()])
-        this.#unspilled.add(record, ADOPTED_SEGMENT)
+        this.#unflushed.add(record, REPLAYED_SEGMENT)
     }
     for (const record of tombstones.values()) {
       record.gone = true
-      record.segment = ADOPTED_SEGMENT
+      record.segment = REPLAYED_SEGMENT
     }
   }
 
   /** Creates the components that writes need. */
-  #prepare(identity: Identity): void {
+  #prepareWrites(identity: Identity): void {
     const journal = this.#journal
     const memory = this.#memory
-    if (this.requests instanceof MeshRequests) {
+    if (this.requests instanceof MeshRequestLog) {
       const changes = new MeshChanges(journal, identity, this.#ports.random)
       this.#changes = changes
       this.#mesh = new MeshRecords<R>(this.options, {
         ...{ journal, memory, identity, changes, requests: this.requests },
-        ...{ history: this.history, unspilled: this.#unspilled, clearing: this.#clearing },
+        ...{ history: this.history, unflushed: this.#unflushed, clearing: this.#clearing },
         ...{ reader: this.#reader, host: this.#host, clock: this.#ports.clock },
         release: record => this.release(record),
       })
-    } else this.#changes = new AloneChanges(journal, identity)
+    } else this.#changes = new StandaloneChanges(journal, identity)
     this.#snapshots = new Snapshots<R>({
       index: this.#retrying,
       memory,
       clearing: this.#clearing,
-      spiller: () => this.#spiller,
+      flusher: () => this.#flusher,
       makeRun: this.#host.makeRun.bind(this.#host),
     })
-    this.#spiller = new Spiller<R>({
+    this.#flusher = new IndexFlusher<R>({
       store: this.#snapshots,
       journal,
-      unspilled: this.#unspilled,
+      unflushed: this.#unflushed,
       memory,
       history: this.history,
       meta: this.#mesh === undefined ? identity.meta : { ...identity.meta, mesh: true },
@@ -295,7 +298,7 @@ export class TaskStore<R extends Run> {
       isSegmentApplied: segment => this.#mesh?.isSegmentApplied(segment) ?? true,
       actorOps: () => this.#actorOps(),
       segmentOps: segment => this.#restartData.segmentOps(segment, this.#ports.clock.now()),
-      spilled: record => this.release(record),
+      onFlushed: record => this.release(record),
       failed: error => this.#host.failed(error),
       done: () => this.#host.requestTurnEnd(),
     })
@@ -307,7 +310,7 @@ export class TaskStore<R extends Run> {
 
   /** This node's name in the run history, or undefined if the history is disabled. */
   get node(): string | undefined {
-    return this.history.past?.startNodes.node
+    return this.history.runHistory?.startNodes.node
   }
 
   get snapshots(): Snapshots<R> {
@@ -323,8 +326,8 @@ export class TaskStore<R extends Run> {
   }
 
   /** The error that is blocking writes, such as a full disk or an unreachable database. Undefined if writes work. */
-  get writesWait(): CarillonError | undefined {
-    return this.#retrying.writesWait
+  get writesBlockedBy(): CarillonError | undefined {
+    return this.#retrying.writesBlockedBy
   }
 
   /** Store access for other modules' keys. Their writes are retried on a full disk, like the journal's. */
@@ -353,17 +356,17 @@ export class TaskStore<R extends Run> {
     const draft = this.#mesh?.drafts.find(id)
     if (draft !== undefined) return draft.gone ? 'absent' : draft
     const record = this.#reader.peek(id)
-    return typeof record === 'object' ? this.working(record) : record
+    return typeof record === 'object' ? this.workingCopyOf(record) : record
   }
 
   /** Returns the record if it is in memory. Otherwise, the record may still exist in the index. */
   inMemory(id: string): TaskRecord<R> | undefined {
     const record = this.#mesh?.drafts.find(id) ?? this.#memory.live.get(id)
-    return record === undefined || record.gone ? undefined : this.working(record)
+    return record === undefined || record.gone ? undefined : this.workingCopyOf(record)
   }
 
   /** The object that the engine works on: the record's draft if it has or needs one, else the record. */
-  working(record: TaskRecord<R>): TaskRecord<R> {
+  workingCopyOf(record: TaskRecord<R>): TaskRecord<R> {
     return this.#mesh === undefined ? record : this.#mesh.drafts.of(record)
   }
 
@@ -375,7 +378,7 @@ export class TaskStore<R extends Run> {
   }
 
   /** Resolves when the task's proposed changes are decided or have stalled. Undefined if there are none. */
-  decided(id: string): Promise<Fate> | undefined {
+  decided(id: string): Promise<ProposalOutcome> | undefined {
     const draft = this.#mesh?.drafts.find(id)
     const drafts = draft && this.mesh.drafts.in(draft.range)
     if (draft === undefined || drafts?.isPending(draft) !== true) return undefined
@@ -409,7 +412,7 @@ export class TaskStore<R extends Run> {
   }
 
   /** Returns the latest known generation of a task ID, or undefined if none is known. */
-  lastLifeOf(id: string): number | undefined {
+  lastGenerationOf(id: string): number | undefined {
     const memory = this.#memory
     const before =
       this.#mesh?.drafts.find(id) ?? memory.live.get(id) ?? memory.endedOf(id) ?? memory.tombstones.get(id)
@@ -419,7 +422,7 @@ export class TaskStore<R extends Run> {
 
   /** Returns the records with these IDs, loading them from the index into memory if necessary. */
   load(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
-    return this.#callerReads.patiently(() => this.loadForEngine(ids))
+    return this.#callerReads.withTimeout(() => this.loadForEngine(ids))
   }
 
   /** Like `load`, but waits indefinitely for an unreachable database. */
@@ -436,7 +439,7 @@ export class TaskStore<R extends Run> {
   loadStored(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
     const known = ids.map(id => this.#reader.peek(id))
     if (known.includes(undefined) || this.#mesh?.hasNoDeferred === false)
-      return this.#callerReads.patiently(() => this.#loadStored(ids))
+      return this.#callerReads.withTimeout(() => this.#loadStored(ids))
     return Promise.resolve(known.map(each => (each === 'absent' ? undefined : each)))
   }
 
@@ -444,8 +447,8 @@ export class TaskStore<R extends Run> {
     const mesh = this.#mesh
     if (mesh?.hasNoDeferred === false) {
       const ranges = new Set(ids.map(id => this.rangeOf(id)))
-      const making = [...ranges].map(range => mesh.applyDue(range)).filter(each => each !== undefined)
-      if (making.length > 0) return Promise.all(making).then(() => this.#reader.load(ids))
+      const pending = [...ranges].map(range => mesh.applyDue(range)).filter(each => each !== undefined)
+      if (pending.length > 0) return Promise.all(pending).then(() => this.#reader.load(ids))
     }
     return this.#reader.load(ids)
   }
@@ -458,8 +461,8 @@ export class TaskStore<R extends Run> {
     const drafts = this.#mesh?.drafts.in(record.range)
     const draft = drafts?.records.get(record.id)
     if (draft !== undefined && (draft.pins > 0 || drafts?.isPending(draft) === true)) return
-    if (memory.holds(record) || (!record.gone && this.#host.holds(draft ?? record))) return
-    if (Number.isNaN(record.indexedDue) || this.#spiller.isWriting(record)) return
+    if (memory.mustRetain(record) || (!record.gone && this.#host.holds(draft ?? record))) return
+    if (Number.isNaN(record.indexedDue) || this.#flusher.isWriting(record)) return
     memory.remove(record)
     if (!record.gone) this.#host.evicted(record)
     if (draft === undefined) return
@@ -482,34 +485,34 @@ export class TaskStore<R extends Run> {
    * Resolves when the flush batch in flight is written. The due loader waits for this before it opens a cursor
    * (engine/timers/due-loader.ts).
    */
-  spillWritten(): Promise<void> {
-    return this.#spiller.batchWritten()
+  flushBatchWritten(): Promise<void> {
+    return this.#flusher.batchWritten()
   }
 
   /** Resolves when no flush is running. */
-  spillsIdle(): Promise<void> {
-    return this.#spiller.idle()
+  flushesIdle(): Promise<void> {
+    return this.#flusher.idle()
   }
 
   /** Returns a task's retained finished runs, newest first. */
   endedRuns(id: string, record: TaskRecord<R> | undefined, limit: number): Promise<EndedRun[]> {
-    return this.#callerReads.patiently(() => this.#reader.endedRuns(id, record, limit))
+    return this.#callerReads.withTimeout(() => this.#reader.endedRuns(id, record, limit))
   }
 
   /** Returns the requested finished runs of active tasks in order, omitting runs that are no longer retained. */
   endedAt(wanted: ReadonlyArray<{ readonly id: string; readonly instant: number }>): Promise<EndedRun[]> {
-    return this.#callerReads.patiently(() => this.#reader.endedAt(wanted))
+    return this.#callerReads.withTimeout(() => this.#reader.endedAt(wanted))
   }
 
   /** Returns the last runs of finished tasks, omitting runs that are no longer retained. */
   lastRuns(ids: readonly string[]): Promise<EndedRun[]> {
-    return this.#callerReads.patiently(() => this.#reader.lastRuns(ids))
+    return this.#callerReads.withTimeout(() => this.#reader.lastRuns(ids))
   }
 
   /** Reads the run history with the usual timeout for API calls. Returns `fallback` if the history is disabled. */
-  readPast<T>(read: (past: PastReader) => Promise<T>, otherwise: T): Promise<T> {
-    const past = this.#pastReader
-    return past === undefined ? Promise.resolve(otherwise) : this.#callerReads.patiently(() => read(past))
+  readHistory<T>(read: (past: HistoryReader) => Promise<T>, fallback: T): Promise<T> {
+    const past = this.#historyReader
+    return past === undefined ? Promise.resolve(fallback) : this.#callerReads.withTimeout(() => read(past))
   }
 
   /**
@@ -520,7 +523,7 @@ export class TaskStore<R extends Run> {
     limit: number,
     range?: number,
   ): Promise<{ records: TaskRecord<R>[]; end: RecordKey | undefined }> {
-    return this.#callerReads.patiently(() => this.#reader.page(after, limit, range))
+    return this.#callerReads.withTimeout(() => this.#reader.page(after, limit, range))
   }
 
   // --- writing
@@ -531,7 +534,7 @@ export class TaskStore<R extends Run> {
   }
 
   /** Removes the task from the recent results. For a proposed change, this happens on publication instead. */
-  forgetEnd(record: TaskRecord<R>): void {
+  removeResult(record: TaskRecord<R>): void {
     if (this.#mesh?.drafts.for(record) === undefined) this.history.remove(record.id)
   }
 
@@ -544,12 +547,12 @@ export class TaskStore<R extends Run> {
       const { live, tombstones } = this.#memory
       const before = live.get(record.id) ?? (tombstones.size === 0 ? undefined : tombstones.get(record.id))
       if (before !== record) {
-        if (before !== undefined) this.#succeed(before, record)
+        if (before !== undefined) this.#replaceGeneration(before, record)
         live.set(record.id, record)
       }
     }
     writeCreated(this.#changes.begin(record.range), record)
-    this.#journaled(record)
+    this.#finishChange(record)
     record.definedN = record.dotN
     this.#mesh?.created(record)
   }
@@ -567,43 +570,43 @@ export class TaskStore<R extends Run> {
       if (timed.times === true) record.raiseClosed()
       return this.mesh.drafts.updated(drafts, record, withOpenRuns(record, timed))
     }
-    if (update.dropped === true) return this.#ended(record, update)
+    if (update.dropped === true) return this.#journalEnd(record, update)
     if (update.times === true) record.raiseClosed()
-    const whole = withOpenRuns(record, update)
-    writeUpdate(this.#changes.begin(record.range), record, whole, this.#changes.writer)
-    this.#journaled(record)
-    for (const run of whole.runs ?? []) {
+    const fullUpdate = withOpenRuns(record, update)
+    writeUpdate(this.#changes.begin(record.range), record, fullUpdate, this.#changes.writer)
+    this.#finishChange(record)
+    for (const run of fullUpdate.runs ?? []) {
       run.actor = record.dotActor
       run.n = record.dotN
     }
     this.#mesh?.updated(record, update)
   }
 
-  #ended(record: TaskRecord<R>, update: Update<R>): void {
+  #journalEnd(record: TaskRecord<R>, update: Update<R>): void {
     const { runs = [] } = update
     const mesh = this.#mesh
-    if (mesh !== undefined && !(isPlainEnd(update) && mesh.isOverAtOnce(record))) {
+    if (mesh !== undefined && !(isPlainEnd(update) && mesh.canDropImmediately(record))) {
       // Include the schedule position, because the record is retained and must be identical on every replica.
       record.raiseClosed()
       // Avoid an object spread in the common case. It would cost more than encoding the change.
       const timed = isPlainEnd(update) ? { runs, times: true, dropped: true } : { ...update, times: true }
-      const whole = withOpenRuns(record, timed)
-      writeUpdate(this.#changes.begin(record.range), record, whole, this.#changes.writer)
-      this.#journaled(record)
-      return mesh.ended(record, whole)
+      const fullUpdate = withOpenRuns(record, timed)
+      writeUpdate(this.#changes.begin(record.range), record, fullUpdate, this.#changes.writer)
+      this.#finishChange(record)
+      return mesh.ended(record, fullUpdate)
     }
     const out = this.#changes.begin(record.range)
     if (isPlainEnd(update)) writeEnded(out, record, runs[0] as R, this.#changes.writer)
     else writeUpdate(out, record, update, this.#changes.writer)
     this.#changes.end(record)
     for (const run of runs) run.actor = record.dotActor
-    if (mesh !== undefined) return mesh.over(record, runs[0] as R)
-    this.#unspilled.remove(record)
+    if (mesh !== undefined) return mesh.dropFinished(record, runs[0] as R)
+    this.#unflushed.remove(record)
     this.#memory.live.delete(record.id)
     record.gone = true
     // If the task ended with a run, its earlier runs are retained along with that run (History.add).
     if (record.kept.length > 0 && runs.length === 0) this.history.removeRecurring(record)
-    if (record.definition.recurring) this.history.past?.successes.forget(record)
+    if (record.definition.recurring) this.history.runHistory?.successes.forget(record)
     if (!Number.isNaN(record.indexedDue)) {
       record.segment = this.#journal.segment
       this.#memory.tombstones.set(record.id, record)
@@ -626,25 +629,27 @@ export class TaskStore<R extends Run> {
   /** Called at the end of a turn. Commits the new changes, and starts an index flush if one is due. */
   flush(): void {
     this.#journal.flush()
-    this.#spiller.start()
+    this.#flusher.start()
   }
 
   /** Stops retrying blocked writes, in preparation for shutdown. */
-  stopWaiting(): void {
+  stopRetrying(): void {
     this.#retrying.stop()
   }
 
   /** Syncs pending changes and closes the store. */
   async stop(): Promise<void> {
     if (this.#journal !== undefined) {
-      if (this.#retrying.writesWait === undefined) await this.#journal.drain().catch(() => undefined)
-      if (this.#retrying.writesWait === undefined) await this.history.past?.stop().catch(() => undefined)
+      if (this.#retrying.writesBlockedBy === undefined) await this.#journal.drain().catch(() => undefined)
+      if (this.#retrying.writesBlockedBy === undefined)
+        await this.history.runHistory?.stop().catch(() => undefined)
       this.#retrying.stop()
-      this.#spiller.stop()
-      await this.spillsIdle()
+      this.#flusher.stop()
+      await this.flushesIdle()
       this.#journal.stop()
       // A failure here is harmless. Without the marker, the next startup assumes a crash.
-      if (this.#retrying.writesWait === undefined) await endInOrder(this.#ports.store).catch(() => undefined)
+      if (this.#retrying.writesBlockedBy === undefined)
+        await markCleanShutdown(this.#ports.store).catch(() => undefined)
     }
     await this.#ports.store.close()
   }
@@ -698,17 +703,17 @@ export class TaskStore<R extends Run> {
   }
 
   /** Replaces the previous generation of an ID, whose record is still in memory or in the index. */
-  #succeed(before: TaskRecord<R>, record: TaskRecord<R>): void {
+  #replaceGeneration(before: TaskRecord<R>, record: TaskRecord<R>): void {
     record.indexedDue = before.indexedDue
     // A tombstone is not in the unflushed list. Its `segment` only says when it can be removed.
-    if (!before.gone) this.#unspilled.remove(before)
+    if (!before.gone) this.#unflushed.remove(before)
     this.#memory.tombstones.delete(before.id)
     before.gone = true
   }
 
-  #journaled(record: TaskRecord<R>): void {
+  #finishChange(record: TaskRecord<R>): void {
     this.#changes.end(record)
-    this.#unspilled.add(record, this.#journal.segment)
+    this.#unflushed.add(record, this.#journal.segment)
   }
 
   /** Evictions during replay are queued, because nothing can be journaled yet. */

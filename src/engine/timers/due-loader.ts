@@ -37,7 +37,7 @@ export interface DueLoaderStore<R extends Run> {
   readonly size: number
   readonly nextDue: NextDue
   /** Resolves when the flush batch in flight is written. */
-  spillWritten(): Promise<void>
+  flushBatchWritten(): Promise<void>
   /** Opens a cursor on the range's due-time index. */
   dueCursor(range: number, from: Uint8Array): StoreCursor
   loadDue(keys: readonly Uint8Array[]): Promise<ReadonlyArray<{ readonly record: TaskRecord<R> | undefined }>>
@@ -49,11 +49,11 @@ interface DueLoaderHost<R extends Run> {
   /** Called for each record that the scan loads or finds in memory. */
   loaded(record: TaskRecord<R>): void
   /** Returns the number of records that are never evicted. They do not count towards `loadedMax`. */
-  staying?(): number
+  residentCount?(): number
   /** Whether the run queue has room for evicted due records. */
-  wantsBack(): boolean
+  shouldReload(): boolean
   /** Called before the evicted records are reloaded. The returned function receives true if the reload was complete. */
-  readAgain(): (whole: boolean) => void
+  beginReload(): (isComplete: boolean) => void
 }
 
 interface Position {
@@ -62,7 +62,7 @@ interface Position {
 }
 
 /** The position at which a scan stopped, and the due time of the next entry if it is known. */
-interface Reached {
+interface ScanResult {
   readonly position: Position
   readonly next: number
 }
@@ -71,12 +71,12 @@ interface Reached {
 export const FIRST_DUE = -8_640_000_000_000_000
 
 /** The byte offset of the timestamp in a due-time key. */
-export const DUE_AT = 3
-const PAGES_A_TURN = 8
+export const DUE_TIME_OFFSET = 3
+const PAGES_PER_ROUND = 8
 /** The first page is small, because most ranges have few entries that are due soon. */
 const FIRST_PAGE_MAX = 32
 /** A scan that hit the memory limit resumes when this fraction of `loadedMax` is free. */
-const ROOM_SHARE = 1 / 8
+const RESUME_FREE_FRACTION = 1 / 8
 
 export class DueLoader<R extends Run> {
   readonly #store: DueLoaderStore<R>
@@ -85,17 +85,17 @@ export class DueLoader<R extends Run> {
   readonly #host: DueLoaderHost<R>
   #positions: Position[] = []
   /** The position from which each range must be reloaded. */
-  readonly #marks = new Map<number, Position>()
+  readonly #reloadMarks = new Map<number, Position>()
   #running: Promise<void> | undefined
   /** The ranges whose position has been raised, but whose entries are still loading. */
   readonly #reading = new Set<number>()
   /** For each rewound range, the due time from which it must be read again. */
   readonly #rewound = new Map<number, number>()
-  #hungry = false
+  #isWaitingForRoom = false
   #stopped = false
   #nextRange = 0
   /** Every task due before this time is in memory or marked for reloading. */
-  reachedTo = NOT_YET
+  loadedUntil = NOT_YET
 
   constructor(
     ports: { store: DueLoaderStore<R>; clock: Clock },
@@ -127,11 +127,11 @@ export class DueLoader<R extends Run> {
   /** Makes the loader read the range again from `due`, because those records were evicted. */
   rewind(range: number, due: number): void {
     this.#rewound.set(range, Math.min(due, this.#rewound.get(range) ?? due))
-    this.reachedTo = NOT_YET
+    this.loadedUntil = NOT_YET
   }
 
   /** Marks a due record that was evicted because the run queue is full. It is reloaded when there is room. */
-  passedOver(range: number, due: number, id: string): void {
+  markForReload(range: number, due: number, id: string): void {
     // Reading starts after the mark, so shorten the ID to include this entry.
     this.#mark(range, { due, id: id.slice(0, -1) })
   }
@@ -144,14 +144,18 @@ export class DueLoader<R extends Run> {
     if (this.#running !== undefined || this.#stopped) return undefined
     const { aheadMs, loadedMax } = this.#options
     for (const [range, due] of this.#rewound) {
-      this.#store.nextDue.note(range, due)
+      this.#store.nextDue.lowerBound(range, due)
       if ((this.#positions[range] as Position).due > due) this.#positions[range] = { due, id: '' }
     }
     this.#rewound.clear()
     let work: Promise<void> | undefined
-    if (this.#hungry ? this.#room > loadedMax * ROOM_SHARE : this.reachedTo < now + aheadMs / 2)
-      work = this.#move(now + aheadMs)
-    else if (this.#marks.size > 0 && this.#room > 0 && this.#host.wantsBack()) work = this.#readAgain()
+    if (
+      this.#isWaitingForRoom
+        ? this.#room > loadedMax * RESUME_FREE_FRACTION
+        : this.loadedUntil < now + aheadMs / 2
+    )
+      work = this.#advanceAll(now + aheadMs)
+    else if (this.#reloadMarks.size > 0 && this.#room > 0 && this.#host.shouldReload()) work = this.#reload()
     this.#running = work?.finally(() => {
       this.#running = undefined
     })
@@ -164,23 +168,23 @@ export class DueLoader<R extends Run> {
   }
 
   get #room(): number {
-    return this.#options.loadedMax - this.#store.size + (this.#host.staying?.() ?? 0)
+    return this.#options.loadedMax - this.#store.size + (this.#host.residentCount?.() ?? 0)
   }
 
   #mark(range: number, position: Position): void {
-    const mark = this.#marks.get(range)
-    if (mark === undefined || isBefore(position, mark)) this.#marks.set(range, position)
+    const mark = this.#reloadMarks.get(range)
+    if (mark === undefined || isBefore(position, mark)) this.#reloadMarks.set(range, position)
   }
 
   /** Advances all ranges to `target` round-robin, so that one range's backlog does not delay the others. */
-  async #move(target: number): Promise<void> {
+  async #advanceAll(target: number): Promise<void> {
     const { rangesAtOnce = 1 } = this.#options
     let behind = this.#positions.map((_, range) => range)
     // Start with the range at which the last scan hit the memory limit.
     behind = [...behind.slice(this.#nextRange), ...behind.slice(0, this.#nextRange)]
     if (rangesAtOnce > 1 && this.#room >= behind.length * FIRST_PAGE_MAX) {
-      const areThere = await Promise.all(behind.map(range => this.#advanceRange(range, target, 1)))
-      behind = behind.filter((_, i) => areThere[i] === false)
+      const reachedTarget = await Promise.all(behind.map(range => this.#advanceRange(range, target, 1)))
+      behind = behind.filter((_, i) => reachedTarget[i] === false)
     }
     while (behind.length > 0 && !this.#stopped) {
       const rest: number[] = []
@@ -188,7 +192,7 @@ export class DueLoader<R extends Run> {
         if (this.#stopped) return
         const range = behind[i] as number
         if (this.#room <= 0 && (this.#positions[range] as Position).due > FIRST_DUE) {
-          this.#hungry = true
+          this.#isWaitingForRoom = true
           this.#nextRange = range
           return
         }
@@ -197,61 +201,61 @@ export class DueLoader<R extends Run> {
           continue
         }
         const some = behind.slice(i, i + rangesAtOnce)
-        const areThere = await Promise.all(some.map(each => this.#advanceRange(each, target)))
-        rest.push(...some.filter((_, k) => areThere[k] === false))
+        const reachedTarget = await Promise.all(some.map(each => this.#advanceRange(each, target)))
+        rest.push(...some.filter((_, k) => reachedTarget[k] === false))
       }
       behind = rest
     }
-    this.#hungry = false
+    this.#isWaitingForRoom = false
     this.#nextRange = 0
-    this.reachedTo = target
+    this.loadedUntil = target
   }
 
   /** Reads a range towards `target`. Returns false if it stopped early at the page or memory limit. */
-  async #advanceRange(range: number, target: number, pages = PAGES_A_TURN): Promise<boolean> {
+  async #advanceRange(range: number, target: number, pages = PAGES_PER_ROUND): Promise<boolean> {
     const from = this.#positions[range] as Position
     if (from.due >= target) return true
     this.#positions[range] = { due: target, id: '' }
     const { nextDue } = this.#store
     // No read is needed. Records flushed below the new position stay in memory.
     if (nextDue.of(range) >= target) return true
-    nextDue.lookFor(range)
+    nextDue.resetBound(range)
     this.#reading.add(range)
-    let reached: Reached = { position: from, next: NOT_YET }
+    let reached: ScanResult = { position: from, next: NOT_YET }
     try {
       reached = await this.#read(range, from, target, pages, () => this.#room > 0)
     } finally {
       this.#reading.delete(range)
       this.#positions[range] = reached.position
-      nextDue.note(range, reached.next)
+      nextDue.lowerBound(range, reached.next)
     }
     return reached.position.due >= target
   }
 
   /** Reloads the evicted due records range by range, while there is room. */
-  async #readAgain(): Promise<void> {
-    const done = this.#host.readAgain()
-    let whole = false
-    const goesOn = (): boolean => !this.#stopped && this.#room > 0 && this.#host.wantsBack()
+  async #reload(): Promise<void> {
+    const done = this.#host.beginReload()
+    let isComplete = false
+    const shouldContinue = (): boolean => !this.#stopped && this.#room > 0 && this.#host.shouldReload()
     try {
-      for (const range of [...this.#marks.keys()]) {
-        if (!goesOn()) return
+      for (const range of [...this.#reloadMarks.keys()]) {
+        if (!shouldContinue()) return
         // The mark may have been lowered while other ranges were read.
-        const mark = this.#marks.get(range) as Position
+        const mark = this.#reloadMarks.get(range) as Position
         const target = endOf(this.#positions[range] as Position)
         // A record that is evicted during the read sets a new mark.
-        this.#marks.delete(range)
+        this.#reloadMarks.delete(range)
         let reached = mark
         try {
-          reached = (await this.#read(range, mark, target, Number.POSITIVE_INFINITY, goesOn)).position
+          reached = (await this.#read(range, mark, target, Number.POSITIVE_INFINITY, shouldContinue)).position
         } finally {
           if (reached.due < target) this.#mark(range, reached)
         }
         if (reached.due < target) return
       }
-      whole = true
+      isComplete = true
     } finally {
-      done(whole)
+      done(isComplete)
     }
   }
 
@@ -261,9 +265,9 @@ export class DueLoader<R extends Run> {
     from: Position,
     target: number,
     pages: number,
-    goesOn: () => boolean,
-  ): Promise<Reached> {
-    await this.#store.spillWritten()
+    shouldContinue: () => boolean,
+  ): Promise<ScanResult> {
+    await this.#store.flushBatchWritten()
     const cursor = this.#store.dueCursor(range, keyAfter(range, from))
     let position = from
     try {
@@ -272,19 +276,19 @@ export class DueLoader<R extends Run> {
         const max = Math.min(pageMax, Math.max(1, this.#room))
         const entries = await cursor.next(max)
         const keys = entries.map(([key]) => key)
-        const later = keys.findIndex(key => getF64(key, DUE_AT) >= target)
+        const later = keys.findIndex(key => getF64(key, DUE_TIME_OFFSET) >= target)
         for (const { record } of await this.#store.loadDue(later < 0 ? keys : keys.slice(0, later))) {
           if (record === undefined) continue
           this.#host.loaded(record)
           this.#store.release(record)
         }
         if (later >= 0 || keys.length < max) {
-          const next = later < 0 ? NEVER : getF64(keys[later] as Uint8Array, DUE_AT)
+          const next = later < 0 ? NEVER : getF64(keys[later] as Uint8Array, DUE_TIME_OFFSET)
           return { position: { due: target, id: '' }, next }
         }
         const key = keys.at(-1) as Uint8Array
-        position = { due: getF64(key, DUE_AT), id: dueIdOf(key) }
-        if (!goesOn() && position.due > FIRST_DUE) break
+        position = { due: getF64(key, DUE_TIME_OFFSET), id: dueIdOf(key) }
+        if (!shouldContinue() && position.due > FIRST_DUE) break
         await new Promise<void>(resolve => this.#clock.defer(resolve))
       }
       return { position, next: NOT_YET }

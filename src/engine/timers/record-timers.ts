@@ -25,11 +25,11 @@ interface RecordTimersHost<R extends Run> {
   /** Called when a record's timer fires. The record is no longer armed. */
   due(record: TaskRecord<R>, now: number): void
   /** Called after the records of one wake-up have been handled. */
-  slept(now: number): void
+  onWakeEnd(now: number): void
   clockJumped(byMs: number): void
 }
 
-const CLASSES: readonly Precision[] = ['high', 'normal', 'low']
+const PRECISION_CLASSES: readonly Precision[] = ['high', 'normal', 'low']
 /** Under full load, a timer may be delayed by this fraction of its precision. */
 const SLACK_SHARE = 0.5
 /** Timers are not delayed below this utilization. The delay grows to its maximum at BUSY_FULL. */
@@ -45,7 +45,7 @@ export class RecordTimers<R extends Run> {
   readonly #host: RecordTimersHost<R>
   readonly wall: WallClock
   readonly #wheels: readonly TimingWheel<TaskRecord<R>>[]
-  readonly #busy: BusyShare
+  readonly #busy: Utilization
   #timer: Timer | undefined
   #wakeAt = Number.POSITIVE_INFINITY
   #stopped = true
@@ -57,8 +57,8 @@ export class RecordTimers<R extends Run> {
     this.#host = host
     this.wall = new WallClock(ports.clock)
     const now = this.wall.now()
-    this.#wheels = CLASSES.map(() => new TimingWheel<TaskRecord<R>>(now))
-    this.#busy = new BusyShare(ports.clock.monotonic())
+    this.#wheels = PRECISION_CLASSES.map(() => new TimingWheel<TaskRecord<R>>(now))
+    this.#busy = new Utilization(ports.clock.monotonic())
   }
 
   get armed(): number {
@@ -73,7 +73,7 @@ export class RecordTimers<R extends Run> {
   start(): void {
     this.#stopped = false
     this.#readClock()
-    this.#sleep()
+    this.#scheduleWake()
   }
 
   stop(): void {
@@ -88,7 +88,7 @@ export class RecordTimers<R extends Run> {
    */
   now(): number {
     const now = this.wall.now()
-    if (now - this.#clock.now() <= GRAIN_MS) return now
+    if (now - this.#clock.now() <= CLOCK_TOLERANCE_MS) return now
     this.clockChanged()
     return this.wall.now()
   }
@@ -96,7 +96,7 @@ export class RecordTimers<R extends Run> {
   /** Reads the clock without waiting for the next wake-up. */
   clockChanged(): void {
     this.#readClock()
-    this.#sleep()
+    this.#scheduleWake()
   }
 
   /** Reads the wall clock and fires the due timers immediately. */
@@ -107,10 +107,10 @@ export class RecordTimers<R extends Run> {
   /** Sets the record's timer to `at`, replacing any existing timer. */
   arm(record: TaskRecord<R>, at: number): void {
     if (record.timer >= 0) this.disarm(record)
-    const index = CLASSES.indexOf(record.definition.policy.precision)
+    const index = PRECISION_CLASSES.indexOf(record.definition.policy.precision)
     const handle = (this.#wheels[index] as TimingWheel<TaskRecord<R>>).add(at, record)
     record.timer = handle * WHEELS + index
-    if (at < this.#wakeAt) this.#sleep()
+    if (at < this.#wakeAt) this.#scheduleWake()
   }
 
   disarm(record: TaskRecord<R>): void {
@@ -124,12 +124,12 @@ export class RecordTimers<R extends Run> {
    * Records that the engine was busy from `from` (monotonic ms) until now. The load determines how long timers may be
    * delayed.
    */
-  worked(from: number): void {
+  recordBusyTime(from: number): void {
     this.#busy.add(from, this.#clock.monotonic())
   }
 
   /** Schedules the next wake-up. */
-  #sleep(): void {
+  #scheduleWake(): void {
     if (this.#stopped) return
     const now = this.wall.now()
     const load = Math.min(1, Math.max(0, (this.#busy.share - BUSY_FROM) / (BUSY_FULL - BUSY_FROM)))
@@ -137,7 +137,7 @@ export class RecordTimers<R extends Run> {
     let wakeAt = now + wholeSecondWithin(this.#options.sleepMsMax, monotonic) - monotonic
     for (const [i, wheel] of this.#wheels.entries()) {
       if (wheel.size === 0) continue
-      const slack = PRECISION_MS[CLASSES[i] as Precision] * SLACK_SHARE * load
+      const slack = PRECISION_MS[PRECISION_CLASSES[i] as Precision] * SLACK_SHARE * load
       wakeAt = Math.min(wakeAt, wheel.nextDue() + slack)
     }
     this.#timer?.cancel()
@@ -152,14 +152,14 @@ export class RecordTimers<R extends Run> {
     this.wakeUps++
     this.#readClock()
     const from = this.#clock.monotonic()
-    const more = this.#serve(from)
-    this.#host.slept(this.wall.now())
-    this.worked(from)
+    const more = this.#fireDue(from)
+    this.#host.onWakeEnd(this.wall.now())
+    this.recordBusyTime(from)
     if (more && !this.#stopped) {
       this.#wakeAt = Number.NEGATIVE_INFINITY // A wake-up is queued, so arm() need not set a timer.
       this.#clock.defer(() => this.#wake())
     } else {
-      this.#sleep()
+      this.#scheduleWake()
     }
   }
 
@@ -171,7 +171,7 @@ export class RecordTimers<R extends Run> {
   }
 
   /** Fires the due timers. Returns true if the time slice ended before all had fired. */
-  #serve(from: number): boolean {
+  #fireDue(from: number): boolean {
     const { sliceMax, sliceMs } = this.#options
     const due: TaskRecord<R>[] = []
     for (const wheel of this.#wheels) {
@@ -192,7 +192,7 @@ export class RecordTimers<R extends Run> {
 }
 
 /** The share of time spent working, over windows of BUSY_WINDOW_MS. */
-class BusyShare {
+class Utilization {
   share = 0
   #windowFrom: number
   #busyMs = 0
@@ -217,9 +217,9 @@ class BusyShare {
 // now() is never ahead of the system clock, so a handler never sees its run start early.
 
 /** A larger change of the offset is reported as a clock jump. */
-const JUMP_MS = 1000
+const JUMP_THRESHOLD_MS = 1000
 /** The system clock has whole milliseconds, so the measured offset can vary by this much without a real change. */
-const GRAIN_MS = 1.5
+const CLOCK_TOLERANCE_MS = 1.5
 
 export class WallClock {
   readonly #clock: Clock
@@ -240,7 +240,7 @@ export class WallClock {
     const offset = this.#clock.now() - this.#clock.monotonic()
     const change = offset - this.#offset
     // Truncation to milliseconds only lowers the measured offset, so the higher reading is more accurate.
-    if (change > 0 || change < -GRAIN_MS) this.#offset = offset
-    return Math.abs(change) > JUMP_MS ? change : 0
+    if (change > 0 || change < -CLOCK_TOLERANCE_MS) this.#offset = offset
+    return Math.abs(change) > JUMP_THRESHOLD_MS ? change : 0
   }
 }

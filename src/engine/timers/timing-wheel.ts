@@ -20,12 +20,12 @@ const LEVELS = 5
 const SLOTS = 256
 const OVERFLOW = LEVELS * SLOTS
 /** Nodes below this index are the sentinel heads of the slots' circular lists. */
-const FIRST = OVERFLOW + 1
-const WORDS = SLOTS / 32
+const FIRST_ITEM_NODE = OVERFLOW + 1
+const BITMAP_WORDS = SLOTS / 32
 /** Milliseconds in a slot, by level. */
-const WIDTH = Array.from({ length: LEVELS }, (_, level) => SLOTS ** level)
+const SLOT_WIDTH_MS = Array.from({ length: LEVELS }, (_, level) => SLOTS ** level)
 /** Milliseconds in all levels together. */
-const REACH = SLOTS ** LEVELS
+const WHEEL_SPAN_MS = SLOTS ** LEVELS
 
 /** Values of `#next` for an item in the queue or the heap. `#prev` then holds its index there. */
 const IN_RUN = -1
@@ -49,17 +49,17 @@ export class TimingWheel<T> {
   #next: Int32Array
   #due: Float64Array
   #generation: Uint32Array
-  readonly #items: Array<T | undefined> = new Array(FIRST).fill(undefined)
+  readonly #items: Array<T | undefined> = new Array(FIRST_ITEM_NODE).fill(undefined)
   /** The head of the free list, which is linked through `#next`, or 0 if the list is empty. */
   #free = 0
   /** The first node that was never used. */
-  #fresh = FIRST
+  #nextUnused = FIRST_ITEM_NODE
 
   /** A bitmap of occupied slots. `#summary` has one bit for each non-zero word, per level. */
-  readonly #occupied = new Int32Array(LEVELS * WORDS)
+  readonly #occupied = new Int32Array(LEVELS * BITMAP_WORDS)
   readonly #summary = new Int32Array(LEVELS)
   /** A lower bound on each slot's earliest due time. It is not updated when that item is cancelled. */
-  readonly #earliest = new Float64Array(FIRST)
+  readonly #earliest = new Float64Array(FIRST_ITEM_NODE)
 
   /** The queue of ready nodes in [head, end), sorted by due time. Cancelled entries are 0. */
   #run = new Int32Array(64)
@@ -79,7 +79,7 @@ export class TimingWheel<T> {
   #sequence = 0
 
   constructor(now: number, options: { readonly capacity?: number } = {}) {
-    const length = FIRST + Math.max(64, options.capacity ?? 1024)
+    const length = FIRST_ITEM_NODE + Math.max(64, options.capacity ?? 1024)
     this.#prev = new Int32Array(length)
     this.#next = new Int32Array(length)
     this.#due = new Float64Array(length)
@@ -102,8 +102,8 @@ export class TimingWheel<T> {
     if (node !== 0) {
       this.#free = this.#next[node] as number
     } else {
-      if (this.#fresh === this.#due.length) this.#grow()
-      node = this.#fresh++
+      if (this.#nextUnused === this.#due.length) this.#grow()
+      node = this.#nextUnused++
     }
     const generation = (this.#generation[node] as number) + 1
     this.#generation[node] = generation
@@ -123,10 +123,10 @@ export class TimingWheel<T> {
     if (next === IN_RUN) {
       this.#run[prev] = 0
       this.#runCount--
-      this.#settleReady()
+      this.#resetQueueIfEmpty()
     } else if (next === IN_LATE) {
       this.#removeLate(prev)
-      this.#settleReady()
+      this.#resetQueueIfEmpty()
     } else {
       this.#next[prev] = next
       this.#prev[next] = prev
@@ -151,7 +151,7 @@ export class TimingWheel<T> {
     while (count < max) {
       count += this.#takeReady(now, out, max - count)
       // Items left in the queue or the heap are not due yet, and items in slots are later still.
-      if (this.#runCount + this.#lateCount > 0 || !this.#openNext(tick)) break
+      if (this.#runCount + this.#lateCount > 0 || !this.#cascadeNext(tick)) break
     }
     return count
   }
@@ -185,14 +185,14 @@ export class TimingWheel<T> {
       nodes[count++] = this.#late[0] as number
       this.#removeLate(0)
     }
-    for (let slot = 0; slot < FIRST; slot++) {
+    for (let slot = 0; slot < FIRST_ITEM_NODE; slot++) {
       for (let node = this.#next[slot] as number; node !== slot; node = this.#next[node] as number) {
         nodes[count++] = node
       }
     }
     this.#emptySlots()
     this.#runCount = 0
-    this.#settleReady()
+    this.#resetQueueIfEmpty()
     this.#moveTo(tick)
     for (const node of nodes) this.#place(node, this.#due[node] as number)
   }
@@ -201,8 +201,8 @@ export class TimingWheel<T> {
     this.#emptySlots()
     this.#runCount = 0
     this.#lateCount = 0
-    this.#settleReady()
-    for (let node = FIRST; node < this.#fresh; node++) {
+    this.#resetQueueIfEmpty()
+    for (let node = FIRST_ITEM_NODE; node < this.#nextUnused; node++) {
       if ((this.#generation[node] as number) % 2 === 1) this.#release(node)
     }
   }
@@ -211,7 +211,7 @@ export class TimingWheel<T> {
   #nodeOf(handle: number): number {
     const node = handle & (NODES_MAX - 1)
     const generation = (handle - node) / NODES_MAX
-    if (node < FIRST || node >= this.#fresh) return 0
+    if (node < FIRST_ITEM_NODE || node >= this.#nextUnused) return 0
     return generation % 2 === 1 && this.#generation[node] === generation ? node : 0
   }
 
@@ -240,7 +240,7 @@ export class TimingWheel<T> {
       if (block === this.#block[level]) {
         const digit = digits - block * SLOTS
         const word = digit >> 5
-        const at = level * WORDS + word
+        const at = level * BITMAP_WORDS + word
         this.#occupied[at] = (this.#occupied[at] as number) | (1 << (digit & 31))
         this.#summary[level] = (this.#summary[level] as number) | (1 << word)
         this.#link(level * SLOTS + digit, node, due)
@@ -267,11 +267,12 @@ export class TimingWheel<T> {
     const bits = (this.#occupied[at] as number) & ~(1 << (slot & 31))
     this.#occupied[at] = bits
     const level = slot >> 8
-    if (bits === 0) this.#summary[level] = (this.#summary[level] as number) & ~(1 << (at & (WORDS - 1)))
+    if (bits === 0)
+      this.#summary[level] = (this.#summary[level] as number) & ~(1 << (at & (BITMAP_WORDS - 1)))
   }
 
   #emptySlots(): void {
-    for (let slot = 0; slot < FIRST; slot++) {
+    for (let slot = 0; slot < FIRST_ITEM_NODE; slot++) {
       this.#next[slot] = slot
       this.#prev[slot] = slot
     }
@@ -285,25 +286,29 @@ export class TimingWheel<T> {
     const summary = this.#summary[level] as number
     if (summary === 0) return -1
     const word = lowestBit(summary)
-    return word * 32 + lowestBit(this.#occupied[level * WORDS + word] as number)
+    return word * 32 + lowestBit(this.#occupied[level * BITMAP_WORDS + word] as number)
   }
 
   /**
    * If the first occupied slot starts by `tick`, advances to it and cascades its items to lower levels. Otherwise
    * advances to `tick` and returns false. The queue and the heap must be empty.
    */
-  #openNext(tick: number): boolean {
+  #cascadeNext(tick: number): boolean {
     for (let level = 0; level < LEVELS; level++) {
       const digit = this.#firstDigit(level)
       if (digit < 0) continue
-      const start = ((this.#block[level] as number) * SLOTS + digit) * (WIDTH[level] as number)
-      return this.#open(level * SLOTS + digit, start, tick)
+      const start = ((this.#block[level] as number) * SLOTS + digit) * (SLOT_WIDTH_MS[level] as number)
+      return this.#cascade(level * SLOTS + digit, start, tick)
     }
     // The overflow list cascades as soon as its first item is within the span of the levels.
-    return this.#open(OVERFLOW, Math.floor((this.#earliest[OVERFLOW] as number) / REACH) * REACH, tick)
+    return this.#cascade(
+      OVERFLOW,
+      Math.floor((this.#earliest[OVERFLOW] as number) / WHEEL_SPAN_MS) * WHEEL_SPAN_MS,
+      tick,
+    )
   }
 
-  #open(slot: number, start: number, tick: number): boolean {
+  #cascade(slot: number, start: number, tick: number): boolean {
     if (start > tick) {
       if (tick > this.#tick) this.#moveTo(tick)
       return false
@@ -354,7 +359,7 @@ export class TimingWheel<T> {
       this.#release(node)
       count++
     }
-    this.#settleReady()
+    this.#resetQueueIfEmpty()
     return count
   }
 
@@ -364,7 +369,7 @@ export class TimingWheel<T> {
     return this.#run[this.#runHead] as number
   }
 
-  #settleReady(): void {
+  #resetQueueIfEmpty(): void {
     if (this.#runCount > 0) return
     this.#runHead = 0
     this.#runEnd = 0
@@ -397,9 +402,9 @@ export class TimingWheel<T> {
 
   #pushLate(node: number, due: number): void {
     if (this.#lateCount === this.#late.length) {
-      this.#late = grown(this.#late, new Int32Array(this.#lateCount * 2))
-      this.#lateDue = grown(this.#lateDue, new Float64Array(this.#lateCount * 2))
-      this.#lateSequence = grown(this.#lateSequence, new Float64Array(this.#lateCount * 2))
+      this.#late = copyInto(this.#late, new Int32Array(this.#lateCount * 2))
+      this.#lateDue = copyInto(this.#lateDue, new Float64Array(this.#lateCount * 2))
+      this.#lateSequence = copyInto(this.#lateSequence, new Float64Array(this.#lateCount * 2))
     }
     this.#next[node] = IN_LATE
     this.#siftUp(this.#lateCount++, node, due, this.#sequence++)
@@ -461,12 +466,12 @@ export class TimingWheel<T> {
   }
 
   #grow(): void {
-    const length = Math.min(FIRST + (this.#due.length - FIRST) * 2, NODES_MAX)
+    const length = Math.min(FIRST_ITEM_NODE + (this.#due.length - FIRST_ITEM_NODE) * 2, NODES_MAX)
     if (length === this.#due.length) throw new RangeError(`the wheel is full at ${this.#size} items`)
-    this.#prev = grown(this.#prev, new Int32Array(length))
-    this.#next = grown(this.#next, new Int32Array(length))
-    this.#due = grown(this.#due, new Float64Array(length))
-    this.#generation = grown(this.#generation, new Uint32Array(length))
+    this.#prev = copyInto(this.#prev, new Int32Array(length))
+    this.#next = copyInto(this.#next, new Int32Array(length))
+    this.#due = copyInto(this.#due, new Float64Array(length))
+    this.#generation = copyInto(this.#generation, new Uint32Array(length))
   }
 }
 
@@ -480,7 +485,7 @@ function lowestBit(bits: number): number {
   return 31 - Math.clz32(bits & -bits)
 }
 
-function grown<A extends Int32Array | Uint32Array | Float64Array>(from: A, to: A): A {
+function copyInto<A extends Int32Array | Uint32Array | Float64Array>(from: A, to: A): A {
   to.set(from)
   return to
 }

@@ -9,7 +9,7 @@ import { invalid } from '../../model/task/options/invalid-input.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import { RUN_ENDS } from '../../model/task/states.ts'
 import type { RunView } from '../../model/task/views.ts'
-import type { CallAnswers } from '../../model/wire/calls.ts'
+import type { CallResponses } from '../../model/wire/calls.ts'
 import { EVENT_TYPES, type EventType } from '../../model/wire/events.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import { HISTORY_ROLE } from '../contract.ts'
@@ -39,8 +39,8 @@ export const RUN_ROUTES = [
     query: { limit: limit('runs per page, 100 by default'), after: after(300) },
     answer: RUNS,
     async handle(node, { id, query: { limit = 100, after }, signal }) {
-      const most = after === undefined ? Math.min(limit + 1, PAGE_MAX) : PAGE_MAX
-      return runsPage(await node.runs(id, { limit: most, signal }), limit, after)
+      const fetchLimit = after === undefined ? Math.min(limit + 1, PAGE_MAX) : PAGE_MAX
+      return runsPage(await node.runs(id, { limit: fetchLimit, signal }), limit, after)
     },
   }),
   route('GET /v1/runs', 'history', {
@@ -66,8 +66,8 @@ export const RUN_ROUTES = [
     },
     answer: RUNS,
     async handle(node, { query: { limit = 100, after, retried, ...filter }, signal }) {
-      const again = retried === undefined ? {} : { retried: retried === 'true' }
-      const page = await node.runs({ ...filter, ...again, limit, cursor: after, signal }).page()
+      const retriedFilter = retried === undefined ? {} : { retried: retried === 'true' }
+      const page = await node.runs({ ...filter, ...retriedFilter, limit, cursor: after, signal }).page()
       return { runs: page.runs, after: page.cursor }
     },
   }),
@@ -128,7 +128,7 @@ export const RUN_ROUTES = [
     answer: Type.Object({ run: orNull(RUN) }),
     otherStatus: { status: 202, when: ({ run }) => run === null },
     handle: async (node, { id, query, signal }) => ({
-      run: await endWithin(node, id, waitOf(query.wait), signal),
+      run: await waitForResult(node, id, parseWaitMs(query.wait), signal),
     }),
   }),
   route('GET /v1/events', 'watch', {
@@ -154,7 +154,7 @@ export const FAILURE_ROUTES = [
     summary: 'List permanent failures, grouped by error',
     query: failures.FAILURE_FILTER,
     answer: failures.FAILURES,
-    handle: (node, { query, signal }) => failures.failuresOf(node, query, { signal }),
+    handle: (node, { query, signal }) => failures.groupFailures(node, query, { signal }),
   }),
   route('POST /v1/failures/retry', 'retryFailures', {
     role: 'operator',
@@ -170,7 +170,11 @@ export const FAILURE_ROUTES = [
 ]
 
 /** Paginates in memory, because a task has few runs. `after` is the ID of the previous page's last run. */
-function runsPage(all: readonly RunView[], limit: number, after: string | undefined): CallAnswers['history'] {
+function runsPage(
+  all: readonly RunView[],
+  limit: number,
+  after: string | undefined,
+): CallResponses['history'] {
   const at = after === undefined ? -1 : all.findIndex(({ id }) => id === after)
   // If the cursor's run has expired, continue from the scheduled time in its ID.
   const instant = after === undefined || at >= 0 ? undefined : parseRunId(after)?.instant
@@ -181,7 +185,7 @@ function runsPage(all: readonly RunView[], limit: number, after: string | undefi
   return { runs, after: rest.length > limit ? (runs.at(-1)?.id ?? null) : null }
 }
 
-function waitOf(text: string | undefined): number {
+function parseWaitMs(text: string | undefined): number {
   if (text === undefined) return 0
   const ms = parseDuration(/^\d+$/.test(text) ? Number(text) : text, 'wait')
   if (ms > WAIT_MS_MAX) throw invalid('wait', text, `a duration up to ${WAIT_MS_MAX / 1000} s`)
@@ -189,18 +193,18 @@ function waitOf(text: string | undefined): number {
 }
 
 /** Returns the finished run, or null if it does not finish within `waitMs`. */
-export async function endWithin(
+export async function waitForResult(
   node: Pick<NodeCalls, 'end'>,
   id: string,
   waitMs: number,
   signal: AbortSignal,
 ): Promise<RunView | null> {
   if (waitMs === 0) return node.end(id, { wait: false, signal })
-  const over = AbortSignal.timeout(waitMs)
+  const timeout = AbortSignal.timeout(waitMs)
   try {
-    return await node.end(id, { wait: true, signal: AbortSignal.any([signal, over]) })
+    return await node.end(id, { wait: true, signal: AbortSignal.any([signal, timeout]) })
   } catch (error) {
-    if (error instanceof CarillonError && error.code === 'ABORTED' && over.aborted && !signal.aborted)
+    if (error instanceof CarillonError && error.code === 'ABORTED' && timeout.aborted && !signal.aborted)
       return null
     throw error
   }

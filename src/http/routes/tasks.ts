@@ -13,8 +13,18 @@ import { TASK_STATES } from '../../model/task/states.ts'
 import { IDS_MAX, IMPORT_ROLE, TASKS_MAX } from '../contract.ts'
 import { errorBody } from '../error-answers.ts'
 import { RETRY_CHANGE } from '../failures.ts'
-import { type EachCall, refusedOf, route } from '../route.ts'
-import { after, BY_NAME, BY_TAG, CURSOR, ERROR, limit, REFUSED, SCHEDULED, text } from '../schemas/shared.ts'
+import { type BulkOperation, collectRejections, route } from '../route.ts'
+import {
+  after,
+  BY_NAME,
+  BY_TAG,
+  CURSOR,
+  ERROR,
+  limit,
+  REJECTED_IDS,
+  SCHEDULED,
+  text,
+} from '../schemas/shared.ts'
 import { BACKFILL, TASK } from '../schemas/views.ts'
 
 const SCHEDULED_ALL = Type.Object({
@@ -159,11 +169,11 @@ export const TASK_ROUTES = [
     answer: BACKFILL,
     handle: (node, { id, body, signal }) => node.backfill(id, { ...(body as BackfillOptions), signal }),
   }),
-  eachRoute('pause', 'operator', 'Pause'),
-  eachRoute('resume', 'operator', 'Resume'),
-  eachRoute('trigger', 'worker', 'Trigger'),
-  eachRoute('retry', 'operator', 'Retry'),
-  eachRoute('cancel', 'worker', 'Cancel'),
+  bulkRoute('pause', 'operator', 'Pause'),
+  bulkRoute('resume', 'operator', 'Resume'),
+  bulkRoute('trigger', 'worker', 'Trigger'),
+  bulkRoute('retry', 'operator', 'Retry'),
+  bulkRoute('cancel', 'worker', 'Cancel'),
   route('POST /v1/tasks/{id}/messages', 'send', {
     role: 'worker',
     summary: 'Send a message to a workflow',
@@ -225,18 +235,18 @@ export const PREVIEW_ROUTE = route('POST /v1/preview', 'preview', {
 })
 
 /** Defines the bulk version of a single-task route. Each ID succeeds or fails independently. */
-function eachRoute<Call extends EachCall>(call: Call, role: Role, does: string) {
+function bulkRoute<Call extends BulkOperation>(call: Call, role: Role, verb: string) {
   const id = Type.String({ minLength: 1, maxLength: 255, description: 'a task id or run id' })
   return route(`POST /v1/each/${call}`, `${call}Each`, {
     role,
-    summary: `${does} up to ${IDS_MAX} tasks`,
+    summary: `${verb} up to ${IDS_MAX} tasks`,
     description:
       'The body is an array of ids, which succeed or fail independently. In the response, `done` counts the successes and `refused` lists the rejected ids with their errors.',
     isRepeatable: true,
     body: Type.Array(id, { minItems: 1, maxItems: IDS_MAX, description: `an array of 1 to ${IDS_MAX} ids` }),
-    answer: Type.Object({ done: Type.Integer(), refused: REFUSED }),
+    answer: Type.Object({ done: Type.Integer(), refused: REJECTED_IDS }),
     async handle(node, { body, signal, requestId }) {
-      const refused = await refusedOf(body, id => node[call](id, { signal, requestId }), signal)
+      const refused = await collectRejections(body, id => node[call](id, { signal, requestId }), signal)
       return { done: body.length - refused.length, refused }
     },
   })

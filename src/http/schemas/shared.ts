@@ -50,10 +50,10 @@ export const PROBLEM = Type.Object({
 export type ProblemBody = Static<typeof PROBLEM>
 
 /** The IDs that a bulk request rejected, with their errors. */
-export const REFUSED = Type.Array(
+export const REJECTED_IDS = Type.Array(
   Type.Object({ id: Type.String(), code: Type.String(), message: Type.String() }),
 )
-export type Refused = Static<typeof REFUSED>
+export type RejectedIds = Static<typeof REJECTED_IDS>
 
 export const SCHEDULED = Type.Object({
   id: Type.String(),

@@ -37,7 +37,7 @@ const HOLD = Type.Object(
   'present while the run is blocked because its recorded steps do not match the handler',
 )
 
-const HELD = Type.Object({
+const BLOCKED_RUNS = Type.Object({
   name: HANDLER,
   count: Type.Integer(),
   task: Type.String(),
@@ -239,7 +239,7 @@ export const DRAIN = Type.Object({
   holding: Type.Integer('number of hash ranges (groups of tasks) that the node still stores'),
 } satisfies Fields<views.DrainView>)
 
-const TOLD = {
+const MEMBER_REPORT = {
   version: Type.Optional(Type.String('the Carillon version')),
   startedAt: instant('when the node started'),
   queued: Type.Integer(),
@@ -260,7 +260,7 @@ const STORE = Type.Object({
   addresses: Type.Array(Type.String()),
   skewMs: orNull(Type.Integer("how far the member's clock is ahead of the responding node's clock, ms")),
   told: Type.Optional(
-    Type.Object(TOLD, 'the status reported by the member, omitted if the member did not respond'),
+    Type.Object(MEMBER_REPORT, 'the status reported by the member, omitted if the member did not respond'),
   ),
 } satisfies Fields<views.MeshView['stores'][number]>)
 
@@ -331,13 +331,13 @@ export const FREEZE = Type.Object({
   why: Type.Optional(Type.String()),
 } satisfies Fields<FreezeView>)
 
-const LACK = Type.Object(
+const DATA_LOSS_PERIOD = Type.Object(
   { from: Type.Number(), until: Type.Number() },
   'the period, in epoch ms, for which the storage backend lost data (detected when the node started)',
 )
 
 export const STATUS = Type.Object({
-  version: TOLD.version,
+  version: MEMBER_REPORT.version,
   store: Type.String(),
   boot: Type.Integer(),
   startedAt: instant('when the node started'),
@@ -357,7 +357,7 @@ export const STATUS = Type.Object({
       'present while the mesh is frozen and starts no runs',
     ),
   ),
-  isStandIn: TOLD.isStandIn,
+  isStandIn: MEMBER_REPORT.isStandIn,
   tasks: Type.Object({ inMemory: Type.Integer(), armed: Type.Integer(), dead: Type.Integer() }),
   runs: Type.Object({ queued: Type.Integer(), running: Type.Integer() }),
   counters: Type.Object({
@@ -377,13 +377,13 @@ export const STATUS = Type.Object({
   hanging: Type.Optional(Type.Array(HANGING, 'stalled runs, which are taking much longer than usual')),
   held: Type.Optional(
     Type.Array(
-      HELD,
+      BLOCKED_RUNS,
       'workflows blocked because their recorded steps no longer match the code, grouped by handler',
     ),
   ),
   withoutWorker: Type.Array(Type.Object({ name: Type.String(), waiting: Type.Integer() })),
   limits: Type.Optional(Type.Array(LIMIT)),
-  lack: Type.Optional(LACK),
+  lack: Type.Optional(DATA_LOSS_PERIOD),
   journalBytes: Type.Number(),
   freeBytes: orNull(Type.Number()),
   mesh: orNull(MESH),

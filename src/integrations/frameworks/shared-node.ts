@@ -11,7 +11,7 @@ import { checkHandlers } from '../../api/node-options.ts'
 import { type CreateNodeOptions, checkNodeShape } from '../../api/options.ts'
 import type { Handlers, Node, NoHandlers } from '../../api/types.ts'
 
-interface Started {
+interface SharedNodeState {
   readonly node: Promise<Node<Handlers>>
   /** The node's options as JSON, without the handlers. */
   readonly settings: string
@@ -19,9 +19,9 @@ interface Started {
 
 /** A global symbol, so that all loaded copies of the package share the same node. */
 const STARTED = Symbol.for('carillon.node')
-const global = globalThis as { [STARTED]?: Started | undefined }
+const global = globalThis as { [STARTED]?: SharedNodeState | undefined }
 
-const NOT_TAKEN =
+const OPTIONS_IGNORED_WARNING =
   'sharedNode() was called with different options than the running node. The handlers were updated. Restart the process to apply the other options.'
 
 /**
@@ -45,7 +45,7 @@ export function sharedNode<const H extends Handlers = NoHandlers>(
   let own: Promise<Node<Handlers>> | undefined
   // Register the handlers only once, so that a stale copy of the module cannot restore its old handlers.
   return () => {
-    own ??= nodeWith(options).catch(error => {
+    own ??= startOrUpdateNode(options).catch(error => {
       own = undefined
       throw error
     })
@@ -53,7 +53,7 @@ export function sharedNode<const H extends Handlers = NoHandlers>(
   }
 }
 
-async function nodeWith(options: CreateNodeOptions<Handlers>): Promise<Node<Handlers>> {
+async function startOrUpdateNode(options: CreateNodeOptions<Handlers>): Promise<Node<Handlers>> {
   checkNodeShape(options)
   checkHandlers(options.handlers)
   const settings = JSON.stringify({ ...options, handlers: undefined })
@@ -69,6 +69,6 @@ async function nodeWith(options: CreateNodeOptions<Handlers>): Promise<Node<Hand
   const node = await started.node
   const { handlers = {}, log = line => console.error(`carillon: ${line}`) } = options
   await Promise.all(Object.entries(handlers).map(([name, handler]) => node.handle(name, handler)))
-  if (settings !== started.settings && log !== false) log(NOT_TAKEN)
+  if (settings !== started.settings && log !== false) log(OPTIONS_IGNORED_WARNING)
   return node
 }

@@ -32,12 +32,12 @@ const FENCE_PATTERN = /^[\x21-\x7e]{1,100}$/
 const DIGITS_MAX = 20
 
 /** Returns the key for one side effect of a run. `name` may be omitted if the run has only one side effect. */
-export function keyOf(key: string, name?: string): string {
+export function effectKey(key: string, name?: string): string {
   if (typeof key !== 'string' || key === '')
     throw invalid('idempotencyKey', key, 'the idempotency key of a run or a step')
   if (name !== undefined && (typeof name !== 'string' || name === ''))
     throw invalid('name', name, 'a non-empty string that identifies this side effect within the run')
-  const text = name === undefined ? plain(key) : `${plain(key)}+${plain(name)}`
+  const text = name === undefined ? escapeKeyPart(key) : `${escapeKeyPart(key)}+${escapeKeyPart(name)}`
   return text.length <= KEY_LENGTH_MAX ? text : `${text.slice(0, 200)}..${hashText(text)}`
 }
 
@@ -45,7 +45,7 @@ export function keyOf(key: string, name?: string): string {
  * Percent-encodes unsafe characters. `+` separates the name, and quotes and backslashes would need escaping in a
  * header.
  */
-function plain(text: string): string {
+function escapeKeyPart(text: string): string {
   return text.toWellFormed().replace(/[^\x21-\x7e]|[%+"\\]/gu, encodeURIComponent)
 }
 
@@ -53,10 +53,10 @@ function plain(text: string): string {
  * Encodes a fencing token as a sortable string. Numeric tokens sort first, so a task can switch from numbers to
  * strings.
  */
-export function fenceOf({ fence }: Partial<Pick<FencedRun, 'fence'>>): string {
+export function encodeFence({ fence }: Partial<Pick<FencedRun, 'fence'>>): string {
   if (typeof fence === 'string' && FENCE_PATTERN.test(fence)) return fence
-  const isWhole = typeof fence === 'bigint' || Number.isSafeInteger(fence)
-  if (isWhole && BigInt(fence as number) >= 0n && String(fence).length <= DIGITS_MAX)
+  const isInteger = typeof fence === 'bigint' || Number.isSafeInteger(fence)
+  if (isInteger && BigInt(fence as number) >= 0n && String(fence).length <= DIGITS_MAX)
     return `#${String(fence).padStart(DIGITS_MAX, '0')}`
   throw invalid(
     'fence',
@@ -122,22 +122,22 @@ export async function compareAndSet<Value, Version>(
   cell: Cell<Value, Version>,
   change: (value: Value | undefined, isOurs: boolean) => Value | Promise<Value>,
 ): Promise<boolean> {
-  const fence = fenceOf(run)
-  const task = keyOf(run.taskId)
-  const key = keyOf(run.idempotencyKey)
+  const fence = encodeFence(run)
+  const task = effectKey(run.taskId)
+  const key = effectKey(run.idempotencyKey)
   for (let tries = 1; tries <= TRIES_MAX; tries++) {
     run.signal?.throwIfAborted()
-    const kept = await cell.read()
-    const [keptFence = '', keptTask, keptKey] = kept?.fence?.split(' ') ?? []
-    if (keptTask !== undefined && keptTask !== task)
+    const stored = await cell.read()
+    const [storedFence = '', storedTask, storedKey] = stored?.fence?.split(' ') ?? []
+    if (storedTask !== undefined && storedTask !== task)
       throw new CarillonError(
         'CONFLICT',
-        `Task ${task} cannot update a value that task ${keptTask} wrote, because stale writes can only be detected within one task. Use a separate value for each task, or clear the stored fence.`,
+        `Task ${task} cannot update a value that task ${storedTask} wrote, because stale writes can only be detected within one task. Use a separate value for each task, or clear the stored fence.`,
       )
-    if (keptFence > fence) return false
-    const value = await change(kept?.value, keptKey === key)
-    if (await cell.write(value, `${fence} ${task} ${key}`, kept?.version)) return true
-    await sleep(REAL_TIME, Math.random() * backoffMs({ firstMs: 1, mostMs: PAUSE_MS_MAX }, tries))
+    if (storedFence > fence) return false
+    const value = await change(stored?.value, storedKey === key)
+    if (await cell.write(value, `${fence} ${task} ${key}`, stored?.version)) return true
+    await sleep(REAL_TIME, Math.random() * backoffMs({ firstMs: 1, maxMs: PAUSE_MS_MAX }, tries))
   }
   throw new CarillonError(
     'TOO_MANY',

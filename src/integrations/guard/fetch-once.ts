@@ -12,7 +12,7 @@ import { hashText } from '../../model/task/derived-ids.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import type { Duration } from '../../model/task/options/options.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
-import { fenceOf, type KeyedRun, keyOf } from './fence.ts'
+import { effectKey, encodeFence, type KeyedRun } from './fence.ts'
 
 /** Options for {@link fetchOnce}, in addition to the standard `fetch` options. */
 export interface FetchOnceOptions extends RequestInit {
@@ -52,19 +52,20 @@ interface SendingRun extends KeyedRun {
   readonly fence?: string | undefined
 }
 
-const REPEATABLE = new Set(['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'])
+const IDEMPOTENT_METHODS = new Set(['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'])
 /** These statuses mean that the server did not process the request. */
-const REFUSED = new Set([425, 429, 503])
+const NOT_PROCESSED_STATUSES = new Set([425, 429, 503])
 /** With these statuses, a proxy may have lost either the request or the response. */
-const UNCERTAIN = new Set([408, 502, 504])
+const UNKNOWN_OUTCOME_STATUSES = new Set([408, 502, 504])
 /** On a server that supports idempotency keys, 409 means that an earlier request with the key is in flight. */
-const UNDER_WAY = 409
+const IN_FLIGHT_STATUS = 409
 /** These error codes mean that no connection was made, so the request was not sent. */
-const UNSENT = /^(?:ECONNREFUSED|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH|UND_ERR_CONNECT_TIMEOUT)$/
-const PAUSES = { firstMs: 200, mostMs: 10_000 }
+const CONNECT_ERROR_CODES =
+  /^(?:ECONNREFUSED|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH|UND_ERR_CONNECT_TIMEOUT)$/
+const RETRY_BACKOFF = { firstMs: 200, maxMs: 10_000 }
 
 /** Each attempt's request hashes by idempotency key, to detect different requests that share a key. */
-const sent = new WeakMap<object, Map<string, string>>()
+const sentRequests = new WeakMap<object, Map<string, string>>()
 
 /**
  * Calls `fetch` with the run's idempotency key in the `Idempotency-Key` header, so that the server can
@@ -93,19 +94,19 @@ export async function fetchOnce(
   const until = Date.now() + parseDuration(repeatFor, 'repeatFor')
   const signal = init.signal ? AbortSignal.any([run.signal, init.signal]) : run.signal
   signal.throwIfAborted()
-  const request = await sameEachTime(run, keyOf(run.idempotencyKey, name), new Request(url, init))
-  const isRepeatable = keyed || REPEATABLE.has(request.method)
+  const request = await prepareRequest(run, effectKey(run.idempotencyKey, name), new Request(url, init))
+  const isRepeatable = keyed || IDEMPOTENT_METHODS.has(request.method)
   for (let tries = 1; ; tries++) {
     const { response, error } = await attempt(fetch, String(url), { ...init, ...request }, signal, timeoutMs)
     signal.throwIfAborted()
-    const isPassing =
+    const shouldRetry =
       response === undefined
         ? isRepeatable || isUnsent(error)
-        : REFUSED.has(response.status) ||
-          (isRepeatable && UNCERTAIN.has(response.status)) ||
-          (keyed && response.status === UNDER_WAY)
-    const pauseMs = Math.max(backoffMs(PAUSES, tries - 1, Math.random()), askedPauseMs(response))
-    if (!isPassing || Date.now() + pauseMs >= until) {
+        : NOT_PROCESSED_STATUSES.has(response.status) ||
+          (isRepeatable && UNKNOWN_OUTCOME_STATUSES.has(response.status)) ||
+          (keyed && response.status === IN_FLIGHT_STATUS)
+    const pauseMs = Math.max(backoffMs(RETRY_BACKOFF, tries - 1, Math.random()), retryAfterMs(response))
+    if (!shouldRetry || Date.now() + pauseMs >= until) {
       if (response === undefined) throw error
       return response
     }
@@ -119,7 +120,7 @@ export async function fetchOnce(
  * Buffers the body so that retries send identical bytes. Multipart boundaries are random, and streams can be read only
  * once.
  */
-async function sameEachTime(
+async function prepareRequest(
   run: SendingRun,
   key: string,
   request: Request,
@@ -131,18 +132,18 @@ async function sameEachTime(
   const { method, headers } = request
   const body = request.body === null ? null : new Uint8Array(await request.arrayBuffer())
   if (!headers.has('idempotency-key')) headers.set('idempotency-key', key)
-  if (run.fence !== undefined && !headers.has('fencing-token')) headers.set('fencing-token', fenceOf(run))
-  const known = sent.get(run) ?? new Map<string, string>()
-  sent.set(run, known)
-  const what = hashText(`${method} ${request.url} ${Buffer.from(body ?? []).toString('base64')}`)
+  if (run.fence !== undefined && !headers.has('fencing-token')) headers.set('fencing-token', encodeFence(run))
+  const known = sentRequests.get(run) ?? new Map<string, string>()
+  sentRequests.set(run, known)
+  const fingerprint = hashText(`${method} ${request.url} ${Buffer.from(body ?? []).toString('base64')}`)
   const given = headers.get('idempotency-key') as string
-  if ((known.get(given) ?? what) !== what)
+  if ((known.get(given) ?? fingerprint) !== fingerprint)
     throw invalid(
       'name',
       undefined,
       'a distinct name for each request of a run, because a different request already used this idempotency key',
     )
-  known.set(given, what)
+  known.set(given, fingerprint)
   return { method, headers, body }
 }
 
@@ -154,13 +155,14 @@ async function attempt(
   signal: AbortSignal,
   timeoutMs: number,
 ): Promise<{ readonly response?: Response; readonly error?: unknown }> {
-  const late = new AbortController()
+  const deadline = new AbortController()
   const timer = setTimeout(
-    () => late.abort(new DOMException(`The server did not respond within ${timeoutMs} ms.`, 'TimeoutError')),
+    () =>
+      deadline.abort(new DOMException(`The server did not respond within ${timeoutMs} ms.`, 'TimeoutError')),
     timeoutMs,
   )
   try {
-    return { response: await fetch(url, { ...init, signal: AbortSignal.any([signal, late.signal]) }) }
+    return { response: await fetch(url, { ...init, signal: AbortSignal.any([signal, deadline.signal]) }) }
   } catch (error) {
     return { error }
   } finally {
@@ -169,7 +171,7 @@ async function attempt(
 }
 
 /** Parses the Retry-After header, which is either seconds or a date. */
-function askedPauseMs(response: Response | undefined): number {
+function retryAfterMs(response: Response | undefined): number {
   const text = response?.headers.get('retry-after')?.trim() ?? ''
   const ms = /^\d+$/.test(text) ? Number(text) * 1000 : Date.parse(text) - Date.now()
   return Number.isNaN(ms) ? 0 : Math.max(0, ms)
@@ -177,5 +179,5 @@ function askedPauseMs(response: Response | undefined): number {
 
 function isUnsent(error: unknown): boolean {
   const cause = error instanceof Error ? (error.cause as { code?: unknown } | undefined) : undefined
-  return UNSENT.test(String(cause?.code))
+  return CONNECT_ERROR_CODES.test(String(cause?.code))
 }

@@ -9,27 +9,27 @@
 import type { CarillonError } from '../../errors.ts'
 import { invalid } from '../../model/task/options/invalid-input.ts'
 import {
+  extractRows,
   isMySql,
   isSync,
-  promised,
-  rowsIn,
   run,
   type SyncDatabase,
   statement,
   type Transaction,
+  toPromiseApi,
 } from '../outbox/sql.ts'
-import { type FencedRun, fenceOf, type KeyedRun, keyOf } from './fence.ts'
+import { effectKey, encodeFence, type FencedRun, type KeyedRun } from './fence.ts'
 
 type Statement = ReturnType<typeof statement>
 
-interface Question {
+interface GuardQuery {
   /** The statement for PostgreSQL and SQLite. */
   readonly upsert: Statement
   /** MySQL needs two statements, because it has no RETURNING clause. */
   readonly mySql: readonly [upsert: Statement, read: Statement]
   /** Reverts the upsert if it was autocommitted outside a transaction. */
   readonly undo?: Statement
-  readonly isYes: (answer: unknown) => boolean
+  readonly mayProceed: (result: unknown) => boolean
 }
 
 /**
@@ -61,16 +61,16 @@ export function once(
   { idempotencyKey }: KeyedRun,
   name?: string,
 ): boolean | Promise<boolean> {
-  const id = keyOf(idempotencyKey, name)
+  const id = effectKey(idempotencyKey, name)
   const now = new Date().toISOString()
-  return ask(transaction, {
+  return runGuardQuery(transaction, {
     upsert: statement`insert into carillon_once (id, seen_at) values (${id}, ${now}) on conflict (id) do update set tries = carillon_once.tries + 1, seen_at = excluded.seen_at returning tries`,
     mySql: [
       statement`insert into carillon_once (id, seen_at) values (${id}, ${now}) on duplicate key update tries = tries + 1, seen_at = ${now}`,
       statement`select tries from carillon_once where id = ${id} for update`,
     ],
     undo: statement`update carillon_once set tries = tries - 1 where id = ${id}`,
-    isYes: tries => Number(tries) === 1,
+    mayProceed: tries => Number(tries) === 1,
   })
 }
 
@@ -99,44 +99,47 @@ export function latest(transaction: SyncDatabase, run: FencedRun, name?: string)
  */
 export function latest(transaction: Transaction, run: FencedRun, name?: string): Promise<boolean>
 export function latest(transaction: Transaction, run: FencedRun, name?: string): boolean | Promise<boolean> {
-  const id = keyOf(run.taskId, name)
-  const fence = fenceOf(run)
+  const id = effectKey(run.taskId, name)
+  const fence = encodeFence(run)
   const now = new Date().toISOString()
-  return ask(transaction, {
+  return runGuardQuery(transaction, {
     upsert: statement`insert into carillon_fences (id, fence, seen_at) values (${id}, ${fence}, ${now}) on conflict (id) do update set fence = case when carillon_fences.fence > excluded.fence then carillon_fences.fence else excluded.fence end, seen_at = excluded.seen_at returning fence`,
     mySql: [
       statement`insert into carillon_fences (id, fence, seen_at) values (${id}, ${fence}, ${now}) on duplicate key update fence = case when fence > ${fence} then fence else ${fence} end, seen_at = ${now}`,
       // FOR UPDATE reads the current row instead of the transaction's snapshot.
       statement`select fence from carillon_fences where id = ${id} for update`,
     ],
-    isYes: greatest => greatest === fence,
+    mayProceed: greatest => greatest === fence,
   })
 }
 
-function ask(transaction: Transaction, { upsert, mySql, undo, isYes }: Question): boolean | Promise<boolean> {
-  const db = typeof transaction === 'function' ? transaction : promised(transaction)
-  refuseOutside(db)
+function runGuardQuery(
+  transaction: Transaction,
+  { upsert, mySql, undo, mayProceed }: GuardQuery,
+): boolean | Promise<boolean> {
+  const db = typeof transaction === 'function' ? transaction : toPromiseApi(transaction)
+  assertInTransaction(db)
   if (isSync(db)) {
     const [strings, ...values] = upsert
-    return isYes(valueIn(db.prepare(strings.join('?')).all(...values)))
+    return mayProceed(singleValue(db.prepare(strings.join('?')).all(...values)))
   }
   return (async () => {
-    if (!(await speaksMySql(db))) return isYes(valueIn(await run(db, ...upsert)))
+    if (!(await speaksMySql(db))) return mayProceed(singleValue(await run(db, ...upsert)))
     const [write, read] = mySql
-    if (isCommitted(await run(db, ...write))) {
+    if (wasAutocommitted(await run(db, ...write))) {
       if (undo !== undefined) await run(db, ...undo)
-      throw outside(db)
+      throw noTransactionError(db)
     }
-    return isYes(valueIn(await run(db, ...read)))
+    return mayProceed(singleValue(await run(db, ...read)))
   })()
 }
 
-function valueIn(answer: unknown): unknown {
-  const rows = rowsIn(answer)
+function singleValue(result: unknown): unknown {
+  const rows = extractRows(result)
   if (rows?.length === 1) return Object.values(rows[0] as object)[0]
   throw invalid(
     'transaction',
-    answer,
+    result,
     "a function that returns the result rows, like Prisma's $queryRaw (not $executeRaw)",
   )
 }
@@ -144,12 +147,12 @@ function valueIn(answer: unknown): unknown {
 /** Detects MySQL behind a SQL tag function with an executable comment, which only MySQL and MariaDB evaluate. */
 async function speaksMySql(db: Exclude<Transaction, SyncDatabase>): Promise<boolean> {
   if (typeof db !== 'function') return isMySql(db)
-  return Number(valueIn(await run(db, ...statement`select 1 /*! + 1 */ as n`))) === 2
+  return Number(singleValue(await run(db, ...statement`select 1 /*! + 1 */ as n`))) === 2
 }
 
 /** Reads mysql2's server status flags: 1 means that a transaction is open, and 2 means autocommit. */
-function isCommitted(answer: unknown): boolean {
-  const status = rowsIn(answer)?.[0]?.serverStatus
+function wasAutocommitted(result: unknown): boolean {
+  const status = extractRows(result)?.[0]?.serverStatus
   return typeof status === 'number' && (status & 3) === 2
 }
 
@@ -157,7 +160,7 @@ function isCommitted(answer: unknown): boolean {
  * Outside a transaction, the guard row would persist even if the work failed. Not every driver exposes its transaction
  * state.
  */
-function refuseOutside(db: Transaction): void {
+function assertInTransaction(db: Transaction): void {
   const { isTransaction, inTransaction, totalCount, getConnection, getTransactionStatus } = (db ?? {}) as {
     readonly isTransaction?: unknown
     readonly inTransaction?: unknown
@@ -171,10 +174,10 @@ function refuseOutside(db: Transaction): void {
     totalCount !== undefined ||
     getConnection !== undefined ||
     getTransactionStatus?.call(db) === 'I'
-  if (isOutside) throw outside(db)
+  if (isOutside) throw noTransactionError(db)
 }
 
-function outside(db: Transaction): CarillonError {
+function noTransactionError(db: Transaction): CarillonError {
   // Show only the class name, because the connection's settings may contain a password.
   const kind = db.constructor.name
   return invalid(

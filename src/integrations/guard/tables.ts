@@ -12,17 +12,17 @@ import { invalid } from '../../model/task/options/invalid-input.ts'
 import type { Duration } from '../../model/task/options/options.ts'
 import { parseDuration } from '../../model/task/schedule/duration.ts'
 import {
-  hearErrors,
+  ignorePoolErrors,
   isMySql,
   isSync,
   isWithinTransaction,
   type Pool,
-  promised,
   type Row,
   retryAtStart,
   rowsOf,
   type SyncDatabase,
-  textFor,
+  toPromiseApi,
+  withPlaceholders,
 } from '../outbox/sql.ts'
 import { KEY_LENGTH_MAX } from './fence.ts'
 
@@ -55,7 +55,7 @@ export interface GuardTables {
   close(): Promise<void>
 }
 
-const SWEEP_MS = 3_600_000
+const SWEEP_INTERVAL_MS = 3_600_000
 const ROWS_MAX = 1000
 
 /** Any new column needs a default, because older versions keep inserting rows without it. */
@@ -86,10 +86,10 @@ export async function guardTables(
   const keepMs = parseDuration(keep, 'keep')
   if (keepMs < 1) throw invalid('keep', keep, 'a duration above 0')
   const database = new Database(db)
-  hearErrors(db)
+  ignorePoolErrors(db)
   await retryAtStart(
     async () => {
-      for (const table of TABLES) await complete(database, table)
+      for (const table of TABLES) await ensureTable(database, table)
     },
     why => log(`guardTables() is waiting for the database: ${printable(why)}`),
   )
@@ -104,22 +104,24 @@ export async function guardTables(
 /**
  * Creates the table or its missing columns. Processes may race, so an error counts only if a column is still missing.
  */
-async function complete(db: Database, table: Table): Promise<void> {
-  const missing = await db.missing(table)
-  if (missing.length === 0) return
+async function ensureTable(db: Database, table: Table): Promise<void> {
+  const missingColumns = await db.missingColumns(table)
+  if (missingColumns.length === 0) return
   try {
-    if (missing.length === COLUMNS[table].length) {
-      await db.write([`create table ${table} (${missing.map(name => db.columnOf(name)).join(', ')})`])
+    if (missingColumns.length === COLUMNS[table].length) {
+      await db.write([
+        `create table ${table} (${missingColumns.map(name => db.columnDefinition(name)).join(', ')})`,
+      ])
       await db.write([`create index ${table}_seen_at on ${table} (seen_at)`])
     } else {
       // Existing rows get the current time, so that they do not expire immediately.
       const now = (name: string): string =>
         name === 'seen_at' ? ` default '${new Date().toISOString()}'` : ''
-      for (const name of missing)
-        await db.write([`alter table ${table} add column ${db.columnOf(name)}${now(name)}`])
+      for (const name of missingColumns)
+        await db.write([`alter table ${table} add column ${db.columnDefinition(name)}${now(name)}`])
     }
   } catch (error) {
-    if ((await db.missing(table)).length > 0) throw error
+    if ((await db.missingColumns(table)).length > 0) throw error
   }
 }
 
@@ -128,7 +130,7 @@ class Sweeper implements GuardTables {
   readonly #keepMs: number
   readonly #log: (line: string) => void
   #isClosed = false
-  #told = ''
+  #lastError = ''
   #timer: NodeJS.Timeout | undefined
   #sweeping: Promise<void>
 
@@ -148,17 +150,17 @@ class Sweeper implements GuardTables {
   async #sweep(): Promise<void> {
     try {
       for (const table of TABLES) await this.#sweepTable(table)
-      this.#told = ''
+      this.#lastError = ''
     } catch (error) {
       const why = error instanceof Error ? error.message : String(error)
-      if (!this.#isClosed && why !== this.#told)
+      if (!this.#isClosed && why !== this.#lastError)
         this.#log(`guardTables() could not delete expired rows: ${printable(why)}`)
-      this.#told = why
+      this.#lastError = why
     }
     if (this.#isClosed) return
     this.#timer = setTimeout(() => {
       this.#sweeping = this.#sweep()
-    }, SWEEP_MS)
+    }, SWEEP_INTERVAL_MS)
     this.#timer.unref()
   }
 
@@ -186,7 +188,7 @@ class Database {
   readonly #kind: 'sqlite' | 'mysql' | 'postgres'
 
   constructor(given: Pool | SyncDatabase) {
-    const db = promised(given)
+    const db = toPromiseApi(given)
     const { getConnection, totalCount } = (db ?? {}) as { getConnection?: unknown; totalCount?: unknown }
     if (!isSync(db) && typeof getConnection !== 'function' && typeof totalCount !== 'number')
       throw invalid('db', typeof db, 'a pool of pg, mysql2 or mariadb, or a SQLite database')
@@ -203,23 +205,23 @@ class Database {
 
   async select(strings: readonly string[], values: readonly string[] = []): Promise<readonly Row[]> {
     if (isSync(this.#db)) return this.#db.prepare(strings.join('?')).all(...values) as Row[]
-    return await rowsOf(this.#ask(strings, values))
+    return await rowsOf(this.#query(strings, values))
   }
 
   async write(strings: readonly string[], values: readonly string[] = []): Promise<void> {
     if (isSync(this.#db)) this.#db.prepare(strings.join('?')).run(...values)
-    else await this.#ask(strings, values)
+    else await this.#query(strings, values)
   }
 
-  #ask(strings: readonly string[], values: readonly string[]): unknown {
+  #query(strings: readonly string[], values: readonly string[]): unknown {
     const pool = this.#db as unknown as { query(text: string, values: unknown[]): unknown }
-    return pool.query(textFor(pool, strings), [...values])
+    return pool.query(withPlaceholders(pool, strings), [...values])
   }
 
   /**
    * Returns a column's definition. IDs and fencing tokens use a binary collation, regardless of the database's default.
    */
-  columnOf(name: (typeof COLUMNS)[Table][number]): string {
+  columnDefinition(name: (typeof COLUMNS)[Table][number]): string {
     const text = {
       postgres: `varchar(${KEY_LENGTH_MAX}) collate "C"`,
       mysql: `varchar(${KEY_LENGTH_MAX}) character set ascii collate ascii_bin`,
@@ -231,13 +233,13 @@ class Database {
     return 'seen_at varchar(24) not null'
   }
 
-  async missing(table: Table): Promise<Column[]> {
+  async missingColumns(table: Table): Promise<Column[]> {
     const columns = {
       postgres: `select column_name as name from information_schema.columns where table_name = '${table}' and table_schema = any(current_schemas(false))`,
       mysql: `select column_name as name from information_schema.columns where table_name = '${table}' and table_schema = database()`,
       sqlite: `select name from pragma_table_info('${table}')`,
     }[this.#kind]
-    const there = new Set((await this.select([columns])).map(({ name }) => name))
-    return COLUMNS[table].filter(name => !there.has(name))
+    const existing = new Set((await this.select([columns])).map(({ name }) => name))
+    return COLUMNS[table].filter(name => !existing.has(name))
   }
 }

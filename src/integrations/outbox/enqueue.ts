@@ -5,7 +5,7 @@ import { idOfKey } from '../../model/task/derived-ids.ts'
 import type { CommandOptions, TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
-import { asciiOf, isSync, promised, run, statement, type Transaction } from './sql.ts'
+import { escapeNonAscii, isSync, run, statement, type Transaction, toPromiseApi } from './sql.ts'
 
 /** A task that `enqueue()` wrote to the outbox table. */
 export interface EnqueuedTask {
@@ -76,7 +76,7 @@ function enqueueNow(
   if (list.length === 0) return Promise.resolve([])
   const row = rowId()
   const ids: EnqueuedTask[] = []
-  const kept = list.map((options, i) => {
+  const stored = list.map((options, i) => {
     const at = isList ? `[${i}]` : ''
     if (options?.id !== undefined)
       throw invalid(
@@ -94,17 +94,17 @@ function enqueueNow(
     const instant = schedule.kind === 'at' ? { at: schedule.at } : {}
     return { ...rest, ...instant, payload: payload === undefined ? undefined : JSON.parse(payload) }
   })
-  const text = JSON.stringify(kept)
+  const text = JSON.stringify(stored)
   if (text.length > CHARACTERS_MAX)
     throw invalid('tasks', text.length, `at most ${CHARACTERS_MAX} characters of JSON in a call`)
-  const plain = asciiOf(text)
+  const plain = escapeNonAscii(text)
   const written = insert(transaction, row, plain.length > CHARACTERS_MAX ? text : plain)
-  const answer = isList ? ids : (ids[0] as EnqueuedTask)
-  return Promise.resolve(written).then(() => answer)
+  const result = isList ? ids : (ids[0] as EnqueuedTask)
+  return Promise.resolve(written).then(() => result)
 }
 
 function insert(transaction: Transaction, row: string, tasks: string): unknown {
-  const db = typeof transaction === 'function' ? transaction : promised(transaction)
+  const db = typeof transaction === 'function' ? transaction : toPromiseApi(transaction)
   return run(db, ...statement`insert into carillon_outbox (id, tasks) values (${row}, ${tasks})`)
 }
 

@@ -14,19 +14,19 @@ import { backoffMs, sleep } from '../../lib/try-again.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import {
-  asciiOf,
-  hearErrors,
+  escapeNonAscii,
+  ignorePoolErrors,
   isMySql,
   isPool,
   isSync,
   isWithinTransaction,
   type Pool,
-  promised,
   type Row,
   retryAtStart,
   rowsOf,
   type SyncDatabase,
-  textFor,
+  toPromiseApi,
+  withPlaceholders,
 } from './sql.ts'
 
 /** Options for {@link relayOutbox}. */
@@ -67,11 +67,11 @@ interface Connection {
 }
 
 /** Errors that a retry cannot fix. */
-const FINAL = new Set(['INVALID', 'CONFLICT', 'UNSUPPORTED'])
+const PERMANENT_ERROR_CODES = new Set(['INVALID', 'CONFLICT', 'UNSUPPORTED'])
 const ROWS_MAX = 200
 const PAUSE_MS_MAX = 5000
 /** Checks that the table exists, without needing more permissions than the relay already has. */
-const LOOK = 'select id, tasks, refused from carillon_outbox where 1 = 0'
+const PROBE_TABLE = 'select id, tasks, refused from carillon_outbox where 1 = 0'
 const SELECT = `select id, tasks from carillon_outbox where refused is null order by id limit ${ROWS_MAX}`
 
 /**
@@ -104,8 +104,8 @@ export async function relayOutbox(
     throw invalid('node', node, 'the result of createNode(), createClient() or createHttpClient()')
   const { pollMs = 50, log = line => process.stderr.write(`carillon: ${line}\n`) } = options
   if (!Number.isFinite(pollMs) || pollMs < 1) throw invalid('pollMs', pollMs, 'at least 1 millisecond')
-  const rows = isSync(db) ? new FileRows(db) : new ServerRows(db)
-  hearErrors(db)
+  const rows = isSync(db) ? new SqliteOutboxTable(db) : new ServerOutboxTable(db)
+  ignorePoolErrors(db)
   await retryAtStart(
     () => rows.prepare(),
     why => log(`The outbox relay failed and will retry: ${printable(why)}`),
@@ -123,100 +123,100 @@ interface RelaySettings {
   readonly log: (line: string) => void
 }
 
-interface Rows {
+interface OutboxTable {
   /** Creates the table if it does not exist. */
   prepare(): Promise<void>
   /**
    * Passes the oldest rows to `relay` and returns their count. Relayed rows are deleted. Rejected rows are marked and
    * skipped from then on.
    */
-  take(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number>
+  processBatch(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number>
 }
 
 interface Outcome {
   readonly done: readonly string[]
-  readonly refused: ReadonlyMap<string, string>
+  readonly rejected: ReadonlyMap<string, string>
 }
 
 class Relay implements OutboxRelay {
-  readonly #rows: Rows
+  readonly #rows: OutboxTable
   readonly #schedule: (tasks: readonly TaskOptions[]) => Promise<unknown>
   readonly #options: RelaySettings
   #isClosed = false
   #failures = 0
   /** The error messages logged during the current outage, so that each is logged once. */
-  readonly #told = new Set<string>()
+  readonly #loggedErrors = new Set<string>()
   #timer: NodeJS.Timeout | undefined
-  #looking: Promise<void>
+  #polling: Promise<void>
 
   constructor(
-    rows: Rows,
+    rows: OutboxTable,
     schedule: (tasks: readonly TaskOptions[]) => Promise<unknown>,
     options: RelaySettings,
   ) {
     this.#rows = rows
     this.#schedule = schedule
     this.#options = options
-    this.#looking = this.#look()
+    this.#polling = this.#poll()
   }
 
   async close(): Promise<void> {
     this.#isClosed = true
     clearTimeout(this.#timer)
-    await this.#looking
+    await this.#polling
   }
 
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     const { pollMs } = this.#options
     let count = 0
     try {
       do {
-        count = await this.#rows.take(rows => this.#relay(rows))
+        count = await this.#rows.processBatch(rows => this.#relay(rows))
         this.#failures = 0
-        if (this.#told.size > 0) this.#options.log('The outbox relay has recovered.')
-        this.#told.clear()
+        if (this.#loggedErrors.size > 0) this.#options.log('The outbox relay has recovered.')
+        this.#loggedErrors.clear()
       } while (count >= ROWS_MAX && !this.#isClosed)
     } catch (error) {
       this.#failures++
       const why = error instanceof Error ? error.message : String(error)
-      if (!this.#isClosed && !this.#told.has(why))
+      if (!this.#isClosed && !this.#loggedErrors.has(why))
         this.#options.log(`The outbox relay failed and will retry: ${printable(why)}`)
-      this.#told.add(why)
+      this.#loggedErrors.add(why)
     }
     if (this.#isClosed) return
     const pauseMs =
-      this.#failures === 0 ? pollMs : backoffMs({ firstMs: pollMs, mostMs: PAUSE_MS_MAX }, this.#failures)
+      this.#failures === 0 ? pollMs : backoffMs({ firstMs: pollMs, maxMs: PAUSE_MS_MAX }, this.#failures)
     this.#timer = setTimeout(() => {
-      this.#looking = this.#look()
+      this.#polling = this.#poll()
     }, pauseMs)
     this.#timer.unref()
   }
 
   async #relay(rows: readonly Row[]): Promise<Outcome> {
-    const refused = new Map<string, string>()
+    const rejected = new Map<string, string>()
     const tasks: TaskOptions[] = []
-    const owners: string[] = []
+    const rowIds: string[] = []
     for (const row of rows) {
       const id = String(row.id)
-      for (const task of tasksOf(row, why => refused.set(id, why))) {
+      for (const task of tasksOf(row, why => rejected.set(id, why))) {
         tasks.push(task)
-        owners.push(id)
+        rowIds.push(id)
       }
     }
-    for (const { i, error } of await this.#refusals(tasks)) {
-      if (!FINAL.has((error as { code?: string }).code ?? '')) throw error
-      refused.set(owners[i] as string, (error as Error).message)
+    for (const { i, error } of await this.#trySchedule(tasks)) {
+      if (!PERMANENT_ERROR_CODES.has((error as { code?: string }).code ?? '')) throw error
+      rejected.set(rowIds[i] as string, (error as Error).message)
     }
-    for (const [id, why] of refused)
+    for (const [id, why] of rejected)
       this.#options.log(`Outbox row ${id} cannot be scheduled: ${printable(why)}`)
-    return { done: rows.map(row => String(row.id)).filter(id => !refused.has(id)), refused }
+    return { done: rows.map(row => String(row.id)).filter(id => !rejected.has(id)), rejected }
   }
 
   /**
    * Schedules the tasks and returns the failures. If one invalid task rejects the whole list, each task is retried
    * separately.
    */
-  async #refusals(
+  async #trySchedule(
     tasks: readonly TaskOptions[],
   ): Promise<Array<{ readonly i: number; readonly error: unknown }>> {
     if (tasks.length === 0) return []
@@ -228,25 +228,25 @@ class Relay implements OutboxRelay {
       if (results !== undefined)
         return results.flatMap((result, i) => (isCarillonError(result) ? [{ i, error: result }] : []))
       if (tasks.length === 1 || !isCarillonError(error, 'INVALID')) return [{ i: 0, error }]
-      const each = await Promise.all(tasks.map(task => this.#refusals([task])))
+      const each = await Promise.all(tasks.map(task => this.#trySchedule([task])))
       return each.flatMap((found, i) => found.map(({ error }) => ({ i, error })))
     }
   }
 }
 
-function tasksOf({ tasks }: Row, refuse: (why: string) => void): TaskOptions[] {
+function tasksOf({ tasks }: Row, reject: (why: string) => void): TaskOptions[] {
   try {
     const list: unknown = typeof tasks === 'string' ? JSON.parse(tasks) : tasks
     if (Array.isArray(list)) return list as TaskOptions[]
-    refuse('The tasks column is not a JSON array.')
+    reject('The tasks column is not a JSON array.')
   } catch (error) {
-    refuse(error instanceof Error ? error.message : String(error))
+    reject(error instanceof Error ? error.message : String(error))
   }
   return []
 }
 
 /** The outbox table in PostgreSQL, MySQL or MariaDB. */
-class ServerRows implements Rows {
+class ServerOutboxTable implements OutboxTable {
   readonly #pool: Pool
 
   constructor(pool: Pool) {
@@ -260,20 +260,20 @@ class ServerRows implements Rows {
   }
 
   prepare(): Promise<void> {
-    return this.#with(async connection => {
-      const look = async (): Promise<void> => void (await connection.query(LOOK))
+    return this.#withConnection(async connection => {
+      const probe = async (): Promise<void> => void (await connection.query(PROBE_TABLE))
       try {
-        await look()
+        await probe()
       } catch (missing) {
-        if (!isMissing(missing)) throw missing
-        const [text, letters] = isMySql(connection) ? ['longtext', ' character set utf8mb4'] : ['text', '']
+        if (!isMissingTable(missing)) throw missing
+        const [text, charset] = isMySql(connection) ? ['longtext', ' character set utf8mb4'] : ['text', '']
         try {
           await connection.query(
-            `create table carillon_outbox (id varchar(64) primary key, tasks ${text} not null, refused ${text})${letters}`,
+            `create table carillon_outbox (id varchar(64) primary key, tasks ${text} not null, refused ${text})${charset}`,
           )
         } catch (error) {
           // Another relay may have created the table first.
-          await look().catch(() => {
+          await probe().catch(() => {
             throw error
           })
         }
@@ -281,8 +281,8 @@ class ServerRows implements Rows {
     })
   }
 
-  take(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number> {
-    return this.#with(async connection => {
+  processBatch(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number> {
+    return this.#withConnection(async connection => {
       // MySQL's default isolation level takes gap locks, which would block inserts.
       if (isMySql(connection)) await connection.query('set transaction isolation level read committed')
       await connection.query('begin')
@@ -298,17 +298,17 @@ class ServerRows implements Rows {
     })
   }
 
-  async #settle(connection: Connection, { done, refused }: Outcome): Promise<void> {
+  async #settle(connection: Connection, { done, rejected }: Outcome): Promise<void> {
     const run = (parts: readonly string[], values: readonly string[]): unknown =>
-      connection.query(textFor(connection, parts), [...values])
+      connection.query(withPlaceholders(connection, parts), [...values])
     if (done.length > 0)
       await run(['delete from carillon_outbox where id in (', ...done.slice(1).map(() => ', '), ')'], done)
-    for (const [id, why] of refused)
-      await run(['update carillon_outbox set refused = ', ' where id = ', ''], [asciiOf(why), id])
+    for (const [id, why] of rejected)
+      await run(['update carillon_outbox set refused = ', ' where id = ', ''], [escapeNonAscii(why), id])
   }
 
-  async #with<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
-    const pool = promised(this.#pool)
+  async #withConnection<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
+    const pool = toPromiseApi(this.#pool)
     const connection = (await ('getConnection' in pool ? pool.getConnection() : pool.connect())) as Connection
     let failure: unknown
     // pg also emits an 'error' event for a lost connection, which would crash the process if unhandled.
@@ -329,13 +329,13 @@ class ServerRows implements Rows {
 function ignore(): void {}
 
 /** Recognizes the "table does not exist" errors of PostgreSQL and MySQL. */
-function isMissing(error: unknown): boolean {
+function isMissingTable(error: unknown): boolean {
   const { code, sqlState } = error as { code?: unknown; sqlState?: unknown }
   return code === '42P01' || String(sqlState).endsWith('42S02')
 }
 
 /** The outbox table in SQLite. No lock is held while scheduling, because it would block all other writers. */
-class FileRows implements Rows {
+class SqliteOutboxTable implements OutboxTable {
   readonly #db: SyncDatabase
 
   constructor(db: SyncDatabase) {
@@ -350,21 +350,21 @@ class FileRows implements Rows {
       .run()
   }
 
-  async take(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number> {
+  async processBatch(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number> {
     // Inside the application's transaction, this connection would see uncommitted rows.
     if (isWithinTransaction(this.#db)) return 0
     const rows = this.#db.prepare(SELECT).all() as Row[]
     if (rows.length === 0) return 0
-    const { done, refused } = await relay(rows)
-    await this.#outside()
+    const { done, rejected } = await relay(rows)
+    await this.#waitForTransactionEnd()
     for (const id of done) this.#db.prepare('delete from carillon_outbox where id = ?').run(id)
-    for (const [id, why] of refused)
+    for (const [id, why] of rejected)
       this.#db.prepare('update carillon_outbox set refused = ? where id = ?').run(why, id)
     return rows.length
   }
 
   /** Waits for the application's transaction to end, because a rollback would restore the deleted rows. */
-  async #outside(): Promise<void> {
+  async #waitForTransactionEnd(): Promise<void> {
     while (isWithinTransaction(this.#db)) await sleep(REAL_TIME, 1)
   }
 }

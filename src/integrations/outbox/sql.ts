@@ -64,11 +64,11 @@ export function run(db: Transaction, strings: TemplateStringsArray, ...values: s
       db,
       'a connection of pg, mysql2 or SQLite, or a function that runs a statement',
     )
-  return rowsOf((db as Connection).query(textFor(db, strings), values))
+  return rowsOf((db as Connection).query(withPlaceholders(db, strings), values))
 }
 
 /** Joins the statement's parts with placeholders: `?` for MySQL, and `$1`, `$2` and so on for PostgreSQL. */
-export function textFor(db: object, strings: readonly string[]): string {
+export function withPlaceholders(db: object, strings: readonly string[]): string {
   if (isMySql(db)) return strings.join('?')
   return strings.reduce((text, part, i) => (i === 0 ? part : `${text}$${i}${part}`), '')
 }
@@ -90,7 +90,7 @@ export function isMySql(db: unknown): boolean {
 }
 
 /** Returns the promise API of a `mysql2` connection or pool, which uses callbacks by default. */
-export function promised<T>(db: T): T {
+export function toPromiseApi<T>(db: T): T {
   const promise = (db as { promise?: unknown } | null | undefined)?.promise
   return typeof promise === 'function' ? (promise.call(db) as T) : db
 }
@@ -102,9 +102,9 @@ export function isWithinTransaction(db: SyncDatabase): boolean {
 }
 
 /** SQLSTATE classes that a retry cannot fix: a bad login, database, schema, permission or statement. */
-const SETTINGS = /^(?:28|3D|3F|42|0A)/
+const CONFIG_ERROR_STATES = /^(?:28|3D|3F|42|0A)/
 /** MySQL reports these per-user connection limits as permission errors, but they are transient. */
-const TOO_MANY = new Set([1203, 1226])
+const CONNECTION_LIMIT_ERRNOS = new Set([1203, 1226])
 const RETRY_MS_MAX = 5000
 const PAUSE_MS = 100
 
@@ -112,41 +112,41 @@ const PAUSE_MS = 100
  * Retries `work` briefly, because the database may still be starting or be at its connection limit. `onWait` receives
  * the reason once.
  */
-export function retryAtStart<T>(work: () => Promise<T>, tell: (why: string) => void): Promise<T> {
+export function retryAtStart<T>(work: () => Promise<T>, onWait: (why: string) => void): Promise<T> {
   return tryAgain(REAL_TIME, work, {
     ...{ pauseMs: PAUSE_MS, forMs: RETRY_MS_MAX },
-    mayPass: error => !isSetting(error),
-    waits: ({ message }) => tell(message),
+    isTransient: error => !isConfigError(error),
+    onFirstRetry: ({ message }) => onWait(message),
   })
 }
 
-function isSetting(error: unknown): boolean {
+function isConfigError(error: unknown): boolean {
   const { sqlState, code, errno } = (error ?? {}) as { sqlState?: unknown; code?: unknown; errno?: unknown }
-  return SETTINGS.test(String(sqlState ?? code)) && !TOO_MANY.has(Number(errno))
+  return CONFIG_ERROR_STATES.test(String(sqlState ?? code)) && !CONNECTION_LIMIT_ERRNOS.has(Number(errno))
 }
 
 /** A `pg` pool emits 'error' when an idle connection drops, which crashes the process if there is no listener. */
-export function hearErrors(db: unknown): void {
+export function ignorePoolErrors(db: unknown): void {
   const { on, listenerCount } = db as { on?: unknown; listenerCount?: unknown }
   if (typeof on !== 'function' || typeof listenerCount !== 'function') return
   if (listenerCount.call(db, 'error') === 0) on.call(db, 'error', () => undefined)
 }
 
 /** Escapes non-ASCII characters as in JSON, so that a table with any character set can store the text. */
-export function asciiOf(text: string): string {
+export function escapeNonAscii(text: string): string {
   return text.replace(/[^\0-\x7f]/g, unit => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }
 
 export async function rowsOf(result: unknown): Promise<readonly Row[]> {
-  return rowsIn(await result) ?? []
+  return extractRows(await result) ?? []
 }
 
 /**
  * Extracts the rows from `{ rows }` (pg), `[rows, fields]` (mysql2) or `rows` (mariadb). Returns undefined if there is
  * no result set.
  */
-export function rowsIn(answer: unknown): readonly Row[] | undefined {
-  const rows = (answer as { rows?: unknown } | null | undefined)?.rows ?? answer
+export function extractRows(result: unknown): readonly Row[] | undefined {
+  const rows = (result as { rows?: unknown } | null | undefined)?.rows ?? result
   const list = Array.isArray(rows) && Array.isArray(rows[0]) ? rows[0] : rows
   return Array.isArray(list) ? (list as Row[]) : undefined
 }

@@ -76,12 +76,12 @@ export const DEFAULT_ALERT: Omit<Alert, 'url' | 'command' | 'handlers'> = {
  * Returns true if the alert reports this kind of incident. Older releases store "all kinds" as a list without
  * `calendar`, so an alert with that full list also reports calendar incidents.
  */
-export function isTold(kind: AlertKind, { on }: Pick<Alert, 'on'>): boolean {
+export function alertCoversKind(kind: AlertKind, { on }: Pick<Alert, 'on'>): boolean {
   return on.includes(kind) || DEFAULT_ALERT.on.every(each => on.includes(each))
 }
 
 /** One incident in an alert message. */
-export interface ToldOf {
+export interface ReportedIncident {
   readonly kind: AlertKind
   readonly subject: string
   readonly text: string
@@ -100,7 +100,7 @@ export interface AlertMessage {
   readonly text: string
   readonly at: number
   /** All incidents in the message. The top-level `kind` and `subject` describe the first incident. */
-  readonly incidents?: readonly ToldOf[]
+  readonly incidents?: readonly ReportedIncident[]
   /** The URL of the dashboard, if it is known. */
   readonly link?: string
   /** Set if all incidents in the message have been resolved. */

@@ -40,7 +40,7 @@ import {
   Definition,
   type DefinitionRequest,
   definitionIdOf,
-  readDefinitionHead,
+  readDefinitionHeader,
   readDefinitionRequest,
 } from './definition.ts'
 import { Run, type TaskRecord } from './record.ts'
@@ -55,24 +55,24 @@ const RUNS = 8
 const REQUEST = 16
 const DROPPED = 32
 const VERSION = 64
-const FOREIGN = 128
+const FOREIGN_ACTOR = 128
 
 const REGISTERS = ['resumed', 'paused', 'cancelled'] as const
 type Register = (typeof REGISTERS)[number]
 
-const STATE = 15
+const STATE_MASK = 15
 /** State code for a run that has steps. The real state follows in the next byte. */
-const STEPPED = 15
+const HAS_STEPS = 15
 /** Follows HAS_STEPS instead of the real state when the change carries only the run's new steps. */
-const NEWS = 255
-const DRIVEN = 16
+const STEPS_ONLY = 255
+const REDRIVEN = 16
 const RETURNED = 32
-const EARLIER = 64
+const OTHER_VERSION = 64
 const MANUAL = 128
 const RUNS_MAX = 1_000_000
 const NO_RUNS: readonly never[] = []
 const BODY_BYTES_MAX = 512 * 1024
-const ANSWER_BYTES_MAX = 4096
+const RESPONSE_BYTES_MAX = 4096
 
 /** The request id and response of a call, stored so that a repeated call can be deduplicated. */
 export interface RequestMark {
@@ -132,12 +132,12 @@ export function writeUpdate<R extends Run>(
   )
   out.ascii(record.id)
   out.f64(record.life)
-  if (isVersioned) writeItsVersion(out, record, writer)
+  if (isVersioned) writeRecordVersion(out, record, writer)
   if (register !== undefined) writeRegister(out, record, register)
   if (update.times === true) writeTimes(out, record)
   if (runs !== undefined) {
     out.varuint(runs.length + news.length)
-    for (const run of runs) writeNews(out, run, writer.actors)
+    for (const run of runs) writeRunUpdate(out, run, writer.actors)
     for (const run of news) writeSteps(out, run)
   }
   if (request !== undefined) {
@@ -152,40 +152,40 @@ export function writeEnded(out: ByteWriter, record: TaskRecord, run: Run, writer
   out.u8(RUNS | DROPPED | versionFlags(record, writer))
   out.ascii(record.id)
   out.f64(record.life)
-  writeItsVersion(out, record, writer)
+  writeRecordVersion(out, record, writer)
   out.varuint(1)
-  writeNews(out, run, writer.actors)
+  writeRunUpdate(out, run, writer.actors)
 }
 
 /** Writes the state of a run, and the steps that have not been journaled yet. */
-function writeNews(out: ByteWriter, run: Run, actors: ActorCodec): void {
+function writeRunUpdate(out: ByteWriter, run: Run, actors: ActorCodec): void {
   writeRunState(out, run, actors, false)
-  run.steps?.said()
+  run.steps?.markJournaled()
 }
 
 function writeSteps(out: ByteWriter, { instant, manual, steps }: Run): void {
   invariant(steps !== undefined, 'a run with news has steps')
-  out.u8(STEPPED | (manual ? MANUAL : 0))
-  out.u8(NEWS)
+  out.u8(HAS_STEPS | (manual ? MANUAL : 0))
+  out.u8(STEPS_ONLY)
   out.f64(instant)
   steps.write(out, false)
-  steps.said()
+  steps.markJournaled()
 }
 
 /** Returns the flags of the VERSION section, or 0 if the reader can infer that the first version is meant. */
 function versionFlags(record: TaskRecord, writer: ChangeWriter): number {
   const isOwn = record.actor === writer.actor
   if (record.rev === 1 && (isOwn || record.definition.isGenerated)) return 0
-  return isOwn ? VERSION : VERSION | FOREIGN
+  return isOwn ? VERSION : VERSION | FOREIGN_ACTOR
 }
 
-function writeItsVersion(out: ByteWriter, record: TaskRecord, writer: ChangeWriter): void {
+function writeRecordVersion(out: ByteWriter, record: TaskRecord, writer: ChangeWriter): void {
   invariant(record.timesVersion === undefined, 'nobody acts on a task whose definition has yet to come')
   const flags = versionFlags(record, writer)
   if (flags === 0) return
   out.varuint(record.rev)
   out.f64(record.hlc)
-  if ((flags & FOREIGN) !== 0) writer.actors.write(out, record.actor)
+  if ((flags & FOREIGN_ACTOR) !== 0) writer.actors.write(out, record.actor)
 }
 
 function writeRegister(out: ByteWriter, record: TaskRecord, register: 'paused' | 'cancelled'): void {
@@ -234,7 +234,7 @@ export function readChange(reader: ByteReader, actors: ActorCodec, known?: Defin
   let life: number
   let firstLife = false
   if ((flags & DEFINITION) !== 0) {
-    if ((flags & (VERSION | FOREIGN)) !== 0) throw new CorruptBytes('a definition with two versions')
+    if ((flags & (VERSION | FOREIGN_ACTOR)) !== 0) throw new CorruptBytes('a definition with two versions')
     life = reader.f64()
     firstLife = reader.u8() === 1
     version = { rev: reader.varuint(), hlc: readHlc(reader), actor: WRITER }
@@ -249,8 +249,8 @@ export function readChange(reader: ByteReader, actors: ActorCodec, known?: Defin
   if ((flags & VERSION) !== 0) {
     const rev = reader.varuint()
     const hlc = readHlc(reader)
-    version = { rev, hlc, actor: (flags & FOREIGN) === 0 ? WRITER : actors.read(reader) }
-  } else if ((flags & FOREIGN) !== 0) throw new CorruptBytes(`unknown flags ${flags} of a change`)
+    version = { rev, hlc, actor: (flags & FOREIGN_ACTOR) === 0 ? WRITER : actors.read(reader) }
+  } else if ((flags & FOREIGN_ACTOR) !== 0) throw new CorruptBytes(`unknown flags ${flags} of a change`)
   const register = (flags & REGISTER) === 0 ? undefined : readRegister(reader)
   const times = (flags & TIMES) === 0 ? undefined : readTimes(reader)
   const news: Run[] = []
@@ -259,7 +259,7 @@ export function readChange(reader: ByteReader, actors: ActorCodec, known?: Defin
   let request: RequestMark | undefined
   if ((flags & REQUEST) !== 0) {
     const caller = hexOf(reader.bytes(CALLER_BYTES))
-    request = { caller, n: reader.varuint(), answer: reader.utf8(ANSWER_BYTES_MAX) }
+    request = { caller, n: reader.varuint(), answer: reader.utf8(RESPONSE_BYTES_MAX) }
   }
   if (reader.remaining > 0) throw new CorruptBytes(`${reader.remaining} bytes follow a change`)
   const dropped = (flags & DROPPED) !== 0
@@ -285,7 +285,7 @@ function without(runs: readonly Run[], others: ReadonlySet<Run>): Run[] {
 const plainRun: MakeRun<Run> = (instant, manual) => new Run(instant, manual)
 
 /** Estimates when a change was written from its latest timestamp (epoch ms). Returns 0 if it has none. */
-export function timeOf({ version, register, runs }: Change): number {
+export function changeTimeOf({ version, register, runs }: Change): number {
   const clocks = [version?.hlc ?? 0, register?.hlc ?? 0].map(hlc => Math.floor(hlc / 1000))
   return Math.max(0, ...clocks, ...runs.map(({ startedAt, endedAt }) => Math.max(startedAt, endedAt)))
 }
@@ -318,13 +318,13 @@ export function mayEndTask(flags: number): boolean {
 }
 
 /** Reads the task id and kind of a change without decoding the rest. Throws CorruptBytes. */
-export function readHead(
+export function readChangeHeader(
   reader: ByteReader,
   likelyId = '',
 ): { readonly id: string; readonly kind: ChangeKind } {
   const flags = reader.u8()
   if ((flags & DEFINITION) === 0) {
-    const isPlain = (flags & (REGISTER | REQUEST | VERSION | FOREIGN)) === 0
+    const isPlain = (flags & (REGISTER | REQUEST | VERSION | FOREIGN_ACTOR)) === 0
     const kind = isPlain ? ((flags & DROPPED) === 0 ? 'started' : 'ended') : 'other'
     return { id: reader.asciiLike(likelyId), kind }
   }
@@ -332,12 +332,15 @@ export function readHead(
   const [firstLife, rev] = [reader.u8(), reader.varuint()]
   reader.skip(8)
   reader.varuint()
-  const { id, isPlain } = readDefinitionHead(reader)
+  const { id, isPlain } = readDefinitionHeader(reader)
   return { id, kind: flags === DEFINITION && firstLife === 1 && rev === 1 && isPlain ? 'made' : 'other' }
 }
 
 /** Reads the generation and request id from a change that creates a task. Throws CorruptBytes. */
-export function readMade(reader: ByteReader): { readonly life: number; readonly request: DefinitionRequest } {
+export function readCreation(reader: ByteReader): {
+  readonly life: number
+  readonly request: DefinitionRequest
+} {
   reader.skip(1)
   const life = reader.f64()
   reader.skip(1)
@@ -380,16 +383,16 @@ export function readTimes(reader: ByteReader): Times {
  * Encodes a run. The run's version is omitted unless `actors` is given. If `withAllSteps` is false, only new steps are
  * written.
  */
-export function writeRunState(out: ByteWriter, run: Run, actors?: ActorCodec, isWhole = true): void {
+export function writeRunState(out: ByteWriter, run: Run, actors?: ActorCodec, withAllSteps = true): void {
   const version = actors === undefined ? undefined : run.version
   const { steps } = run
   const state = RUN_STATES.indexOf(run.state)
   out.u8(
-    (steps === undefined ? state : STEPPED) |
+    (steps === undefined ? state : HAS_STEPS) |
       (run.manual ? MANUAL : 0) |
-      (run.retryRound > 0 ? DRIVEN : 0) |
+      (run.retryRound > 0 ? REDRIVEN : 0) |
       (run.returned > 0 ? RETURNED : 0) |
-      (version === undefined ? 0 : EARLIER),
+      (version === undefined ? 0 : OTHER_VERSION),
   )
   if (steps !== undefined) out.u8(state)
   out.f64(run.instant)
@@ -404,7 +407,7 @@ export function writeRunState(out: ByteWriter, run: Run, actors?: ActorCodec, is
   }
   if (run.returned > 0) out.varuint(run.returned)
   if (version !== undefined) writeVersion(out, version, actors as ActorCodec)
-  if (steps !== undefined) steps.write(out, isWhole)
+  if (steps !== undefined) steps.write(out, withAllSteps)
 }
 
 type MakeRun<R extends Run> = (instant: number, manual: boolean) => R
@@ -413,20 +416,20 @@ function readRunState<R extends Run>(
   reader: ByteReader,
   make: MakeRun<R>,
   actors: ActorCodec | undefined,
-  news: R[] | undefined,
+  stepOnlyRuns: R[] | undefined,
 ): R {
   const bits = reader.u8()
-  const hasSteps = (bits & STATE) === STEPPED
-  const code = hasSteps ? reader.u8() : bits & STATE
-  if (code === NEWS && news !== undefined) {
-    const run = make(instantIn(reader), (bits & MANUAL) !== 0)
+  const hasSteps = (bits & STATE_MASK) === HAS_STEPS
+  const code = hasSteps ? reader.u8() : bits & STATE_MASK
+  if (code === STEPS_ONLY && stepOnlyRuns !== undefined) {
+    const run = make(readTimestamp(reader), (bits & MANUAL) !== 0)
     run.steps = readSteps(reader)
-    news.push(run)
+    stepOnlyRuns.push(run)
     return run
   }
   const state: RunState | undefined = RUN_STATES[code]
   if (state === undefined) throw new CorruptBytes(`unknown state ${code} of a run`)
-  const run = make(instantIn(reader), (bits & MANUAL) !== 0)
+  const run = make(readTimestamp(reader), (bits & MANUAL) !== 0)
   run.state = state
   run.attempt = reader.varuint()
   run.fence = reader.varuint()
@@ -435,12 +438,12 @@ function readRunState<R extends Run>(
   if (state === 'retrying' || state === 'waiting') run.retryAt = at
   else if (isRunEnd(state)) run.endedAt = at
   run.body = reader.lenBytes(BODY_BYTES_MAX)
-  if ((bits & DRIVEN) !== 0) {
+  if ((bits & REDRIVEN) !== 0) {
     run.retryRound = reader.varuint()
     run.earlierAttempts = reader.varuint()
   }
   if ((bits & RETURNED) !== 0) run.returned = reader.varuint()
-  if ((bits & EARLIER) !== 0) {
+  if ((bits & OTHER_VERSION) !== 0) {
     if (actors === undefined) throw new CorruptBytes('unexpected version field')
     run.version = readVersion(reader, actors)
   }
@@ -448,7 +451,7 @@ function readRunState<R extends Run>(
   return run
 }
 
-function instantIn(reader: ByteReader): number {
+function readTimestamp(reader: ByteReader): number {
   const instant = reader.f64()
   if (!Number.isFinite(instant)) throw new CorruptBytes(`invalid timestamp ${instant}`)
   return instant
@@ -465,13 +468,13 @@ export function readRuns<R extends Run>(
   make: MakeRun<R>,
   actors?: ActorCodec,
   after?: (run: R) => void,
-  news?: R[],
+  stepOnlyRuns?: R[],
 ): R[] {
   const count = reader.varuint()
   if (count > RUNS_MAX) throw new CorruptBytes(`too many runs (${count})`)
   const runs: R[] = []
   for (let i = 0; i < count; i++) {
-    const run = readRunState(reader, make, actors, news)
+    const run = readRunState(reader, make, actors, stepOnlyRuns)
     after?.(run)
     runs.push(run)
   }

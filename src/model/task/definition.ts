@@ -21,9 +21,9 @@ import {
 import { PAYLOAD_BYTES_MAX } from './json-value.ts'
 import { DEFAULT_POLICY, type Policy } from './policy.ts'
 import {
-  labelled,
   type Origin,
   originIn,
+  queueNameOf,
   tenantIn,
   traceIn,
   withOrigin,
@@ -37,7 +37,7 @@ import type { Schedule } from './schedule/schedule.ts'
 const FORMAT = 1
 const FORMAT_WITH_EXTRAS = 2
 
-const MINTED = 1
+const GENERATED_ID = 1
 const RECURRING = 2
 const POLICY = 4
 const KEYED = 8
@@ -112,7 +112,7 @@ export function writeDefinition(
   const policyText = trace === undefined ? ownText : withTrace(ownText, trace)
   out.u8(extras === undefined ? FORMAT : FORMAT_WITH_EXTRAS)
   out.u8(
-    (input.isGenerated ? MINTED : 0) |
+    (input.isGenerated ? GENERATED_ID : 0) |
       (recurring ? RECURRING : 0) |
       (policyText === '' ? 0 : POLICY) |
       (input.keyTtlMs > 0 ? KEYED : 0) |
@@ -189,10 +189,10 @@ export class Definition {
       if (!Number.isFinite(this.at)) throw new CorruptBytes(`invalid timestamp ${this.at}`)
     } else {
       this.at = Number.NaN
-      this.scheduleText = reader.utf8(TEXT_MAX)
+      this.scheduleText = reader.utf8(JSON_BYTES_MAX)
       this.name = decodeHandlerName(lastName)
     }
-    const policyText = (this.flags & POLICY) === 0 ? '' : reader.utf8(TEXT_MAX)
+    const policyText = (this.flags & POLICY) === 0 ? '' : reader.utf8(JSON_BYTES_MAX)
     const tenant = policyText === '' ? undefined : tenantIn(policyText)
     if (tenant !== undefined && tenant !== lastTenant) lastTenant = tenant
     this.tenant = tenant === undefined ? undefined : lastTenant
@@ -200,7 +200,7 @@ export class Definition {
     else this.policy = policyOf(tenant === undefined ? policyText : withoutTenant(policyText, tenant))
     this.keyTtlMs = (this.flags & KEYED) === 0 ? 0 : reader.varuint()
     this.extras =
-      (this.flags & EXTRAS) === 0 ? undefined : (parseObject(reader.utf8(TEXT_MAX)) as DefinitionExtras)
+      (this.flags & EXTRAS) === 0 ? undefined : (parseObject(reader.utf8(JSON_BYTES_MAX)) as DefinitionExtras)
     this.payloadStart = reader.position
     if (this.payloadStart > end) throw new CorruptBytes('definition longer than its frame')
     if ((this.flags & PAYLOAD) === 0 && this.payloadStart !== end)
@@ -209,7 +209,7 @@ export class Definition {
   }
 
   get isGenerated(): boolean {
-    return (this.flags & MINTED) !== 0
+    return (this.flags & GENERATED_ID) !== 0
   }
 
   get recurring(): boolean {
@@ -235,7 +235,7 @@ export class Definition {
 
   /** The name of the queue from which workers receive the task's runs: `handler` or `handler@label`. */
   get queue(): string {
-    return this.policy.label === undefined ? this.name : labelled(this.name, this.policy.label)
+    return this.policy.label === undefined ? this.name : queueNameOf(this.name, this.policy.label)
   }
 
   /** The trace context of the call that scheduled the task. It is decoded on demand, because few tasks have one. */
@@ -255,9 +255,9 @@ export class Definition {
     reader.position = this.start
     definitionIdOf(reader)
     reader.ascii()
-    if (this.recurring) reader.utf8(TEXT_MAX)
+    if (this.recurring) reader.utf8(JSON_BYTES_MAX)
     else reader.f64()
-    return reader.utf8(TEXT_MAX)
+    return reader.utf8(JSON_BYTES_MAX)
   }
 
   /** The caller part of the request id, in hex. */
@@ -291,7 +291,7 @@ export function withSchedule({ source, start, end, name }: Definition, schedule:
   const out = new ByteWriter(end - start + 256)
   out.slice(source, start, reader.position)
   reader.ascii()
-  reader.utf8(TEXT_MAX)
+  reader.utf8(JSON_BYTES_MAX)
   writeRecurring(out, name, schedule)
   out.slice(source, reader.position, end)
   const bytes = out.take()
@@ -314,12 +314,15 @@ export function definitionIdOf(reader: ByteReader): string {
 }
 
 /** Reads the task id of an encoded definition. `isPlain` is true for a one-off task with a generated id. */
-export function readDefinitionHead(reader: ByteReader): { readonly id: string; readonly isPlain: boolean } {
+export function readDefinitionHeader(reader: ByteReader): { readonly id: string; readonly isPlain: boolean } {
   reader.skip(1)
   const flags = reader.u8()
   reader.skip(8 + CALLER_BYTES)
   reader.varuint()
-  return { id: reader.ascii(), isPlain: (flags & (MINTED | RECURRING | KEYED | IF_ABSENT)) === MINTED }
+  return {
+    id: reader.ascii(),
+    isPlain: (flags & (GENERATED_ID | RECURRING | KEYED | IF_ABSENT)) === GENERATED_ID,
+  }
 }
 
 /** The fields of a definition that identify its `schedule` request and its handler. */
@@ -342,8 +345,8 @@ export function readDefinitionRequest(reader: ByteReader): DefinitionRequest {
 }
 
 /** Maximum size of the schedule, policy or extras JSON. */
-const TEXT_MAX = 8 * 1024
-const TEXTS_MAX = 4096
+const JSON_BYTES_MAX = 8 * 1024
+const CACHE_ENTRIES_MAX = 4096
 
 /** The most recently decoded caller id, cached because consecutive definitions usually come from the same caller. */
 let lastCaller = { bytes: new Uint8Array(CALLER_BYTES), text: '0'.repeat(2 * CALLER_BYTES) }
@@ -366,20 +369,20 @@ function policyOf(written: string): Policy {
   if (known !== undefined) return known
   const text = withoutOrigin(withoutTrace(written))
   if (text === '{}') return DEFAULT_POLICY
-  return interned(policies, text, () =>
+  return intern(policies, text, () =>
     Object.freeze({ ...DEFAULT_POLICY, ...(parseObject(text) as Partial<Policy>) }),
   )
 }
 
 function scheduleOf(text: string): Schedule {
-  return interned(schedules, text, () => Object.freeze(parseObject(decodeScheduleText(text))) as Schedule)
+  return intern(schedules, text, () => Object.freeze(parseObject(decodeScheduleText(text))) as Schedule)
 }
 
-function interned<T>(cache: Map<string, T>, text: string, make: () => T): T {
+function intern<T>(cache: Map<string, T>, text: string, make: () => T): T {
   const known = cache.get(text)
   if (known !== undefined) return known
   const made = make()
-  if (cache.size >= TEXTS_MAX) cache.clear()
+  if (cache.size >= CACHE_ENTRIES_MAX) cache.clear()
   cache.set(text, made)
   return made
 }

@@ -7,7 +7,7 @@
 import { createHash } from 'node:crypto'
 import { hash32 } from '../../lib/hash.ts'
 import { CALLER_BYTES, type Definition } from './definition.ts'
-import { idAt, inOrderKey, keyedIdAt, placeOf, placeOfId } from './ids.ts'
+import { findIdInSlot, hashSlotOfId, hashSlotOfSequence, inOrderKey, keyedIdInSlot } from './ids.ts'
 
 /** Returns the first 160 bits of the SHA-256 hash as 40 hex digits, which is enough to rule out collisions. */
 export function hashText(text: string): string {
@@ -24,36 +24,36 @@ export function idsOfKey(name: string, key: string, tenant: string | undefined):
   const id = idOfKey(name, key)
   return tenant === undefined
     ? [id]
-    : [id, keyedIdAt(placeOf(name, tenant), idOfKey(name, inOrderKey(key, tenant)))]
+    : [id, keyedIdInSlot(hashSlotOfSequence(name, tenant), idOfKey(name, inOrderKey(key, tenant)))]
 }
 
 // --- follow-up tasks
 
 /** Longer run ids are shortened with a hash, because ids would otherwise grow along a chain of follow-ups. */
-const RUN_ID_MAX = 180
+const RUN_ID_LENGTH_MAX = 180
 
 /** Returns the id of the run's follow-up task with the given zero-based index. */
 export function followUpId(runId: string, index: number): string {
-  return `${followUpHead(runId)}/${index + 1}`
+  return `${followUpIdPrefix(runId)}/${index + 1}`
 }
 
-export function followUpHead(runId: string): string {
-  return runId.length <= RUN_ID_MAX ? runId : `${runId.slice(0, 60)}..${hashText(runId)}`
+export function followUpIdPrefix(runId: string): string {
+  return runId.length <= RUN_ID_LENGTH_MAX ? runId : `${runId.slice(0, 60)}..${hashText(runId)}`
 }
 
 /** Returns the id prefix shared by all child tasks that the run starts in the given step generation. */
-export function childrenHead(runId: string, generation: number): string {
-  return `${followUpHead(runId)}/c${generation}.`
+export function childIdPrefix(runId: string, generation: number): string {
+  return `${followUpIdPrefix(runId)}/c${generation}.`
 }
 
 /** Returns the id of the cleanup task for a cancelled run. The id hashes to the same range as `task`. */
 export function cleanUpIdOf(task: string, runId: string): string {
-  return idAt(placeOfId(task), n => `${followUpHead(runId)}/clean-up.${n}`)
+  return findIdInSlot(hashSlotOfId(task), n => `${followUpIdPrefix(runId)}/clean-up.${n}`)
 }
 
 /** Returns the id of a task that requests the retry of a failed child. The id hashes to that child's range. */
 export function retryIdOf(id: string, failed: string): string {
-  return idAt(placeOfId(failed), n => `${id}.${n}`)
+  return findIdInSlot(hashSlotOfId(failed), n => `${id}.${n}`)
 }
 
 /** Maximum id length of a task that can be backfilled. The ids of backfill tasks and their runs add suffixes. */
@@ -64,7 +64,10 @@ export const BACKFILLED_ID_MAX = 160
  * `backfillSourceOf` in ids.ts recovers the original task id.
  */
 export function backfillIdOf(task: string, key: string | undefined, at: number): string {
-  return idAt(placeOfId(task), n => `${task}/backfill${key === undefined ? '' : `.${key}`}/${at}.${n}`)
+  return findIdInSlot(
+    hashSlotOfId(task),
+    n => `${task}/backfill${key === undefined ? '' : `.${key}`}/${at}.${n}`,
+  )
 }
 
 /** The ids that the backfill of an occurrence may have. New backfills use the first. Earlier releases included the jitter in the id. */
@@ -87,17 +90,17 @@ export function isFollowUpId(id: string): boolean {
  * run's range, and then in the range of its own id. The offset keeps the second request from being mistaken for a
  * duplicate of the first.
  */
-export function waitingNumber(requestNumber: number): number {
+export function outboxRequestNumber(requestNumber: number): number {
   return requestNumber + 2 ** 32
 }
 
 /** Returns the number under which the request is deduplicated. `inOutbox` selects a follow-up's outbox copy. */
-export function requestNumberOf({ requestNumber }: Definition, waits: boolean): number {
-  return waits ? waitingNumber(requestNumber) : requestNumber
+export function requestNumberOf({ requestNumber }: Definition, inOutbox: boolean): number {
+  return inOutbox ? outboxRequestNumber(requestNumber) : requestNumber
 }
 
 /** Derives the caller id for the requests that a run makes. Each request's number is its index plus 1. */
-export function callerOf(runId: string): Uint8Array {
+export function callerIdOfRun(runId: string): Uint8Array {
   const bytes = new Uint8Array(CALLER_BYTES)
   const view = new DataView(bytes.buffer)
   view.setUint32(0, hash32(runId, 5))

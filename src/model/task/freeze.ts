@@ -65,7 +65,7 @@ export interface FreezeState extends FreezeView {
 }
 
 export const FREEZE_MS_MAX = 30 * 86_400_000
-export const WHY_LENGTH_MAX = 200
+export const FREEZE_REASON_LENGTH_MAX = 200
 
 /** Returns true if `a` supersedes `b`. The order is total, so all nodes converge on the same state. */
 export function isLaterFreeze(a: FreezeState, b: FreezeState | undefined): boolean {
@@ -79,7 +79,7 @@ export function isFreezeState(value: unknown): value is FreezeState {
 }
 
 /** Returns true if the freeze delayed the occurrence. `startedAt` is when its run started or was abandoned. */
-export function wasHeldBy(
+export function wasDelayedByFreeze(
   freeze: FreezeView | undefined,
   instant: number,
   startedAt: number,
@@ -90,20 +90,20 @@ export function wasHeldBy(
 /**
  * Returns the earliest time at which a run could have started: its due time, or the end of a freeze that delayed it.
  */
-export function dueAfter(freeze: FreezeView | undefined, instant: number, startedAt: number): number {
-  return wasHeldBy(freeze, instant, startedAt) ? freeze.until : instant
+export function effectiveDueTime(freeze: FreezeView | undefined, instant: number, startedAt: number): number {
+  return wasDelayedByFreeze(freeze, instant, startedAt) ? freeze.until : instant
 }
 
 /** Formats an active freeze, for example 'frozen until 14:00 (database migration)'. */
-export function frozenText({ until, why }: FreezeView, clock: (at: number) => string): string {
-  return `frozen until ${clock(until)}${why === undefined ? '' : ` (${why})`}`
+export function frozenText({ until, why }: FreezeView, formatTime: (at: number) => string): string {
+  return `frozen until ${formatTime(until)}${why === undefined ? '' : ` (${why})`}`
 }
 
 /** The code that a new node reports while it waits to learn whether the mesh is frozen. */
-export const UNHEARD = 'FREEZE_UNHEARD'
+export const FREEZE_UNKNOWN_CODE = 'FREEZE_UNHEARD'
 
 /** Explains why a new node is not starting runs. `node` is a phrase such as 'node n1' or 'the owner of the task'. */
-export function unheardText(node: string): string {
+export function freezeUnknownText(node: string): string {
   return `${node} is not starting runs. A new node must first ask an older node whether \`carillon freeze\` has paused all tasks, but none is reachable. Start an older node, or run \`carillon thaw\` to start runs anyway`
 }
 

@@ -5,7 +5,7 @@
  * later occurrences. A first run has no history to compare with, so fixed thresholds apply.
  */
 
-import { roughLength } from './schedule/duration.ts'
+import { formatRoughDuration } from './schedule/duration.ts'
 
 /**
  * Runs that are taking much longer than usual. Each entry covers one recurring task, or all one-off tasks of
@@ -41,34 +41,38 @@ export interface HangingRun {
   readonly worker?: string
 }
 
-export const BEHIND_MAX = 1000
+export const BLOCKED_OCCURRENCES_MAX = 1000
 /** Minimum duration before any run can count as hung. */
-export const HANGS_MS_MIN = 10_000
+export const HUNG_MS_MIN = 10_000
 /** Minimum duration before a run that blocks no later occurrences can count as hung. */
-const ALONE_MS_MIN = 60_000
+const NONBLOCKING_HUNG_MS_MIN = 60_000
 /** A run without history counts as hung after a minute if it blocks three occurrences, and otherwise after an hour. */
-const FIRST_MS = 60_000
-const FIRST_BEHIND = 3
-const FIRST_ALONE_MS = 3_600_000
+const FIRST_RUN_HUNG_MS = 60_000
+const FIRST_RUN_BLOCKED_MIN = 3
+const FIRST_RUN_NONBLOCKING_HUNG_MS = 3_600_000
 
 /** Returns true if a run counts as hung. `recentDurations` are in ms, and `behind` counts the blocked occurrences. */
-export function hangs(forMs: number, took: readonly number[], behind: number): boolean {
-  if (took.length === 0) return forMs >= (behind >= FIRST_BEHIND ? FIRST_MS : FIRST_ALONE_MS)
-  const sorted = took.toSorted((a, b) => a - b)
+export function isHung(elapsedMs: number, recentDurations: readonly number[], behind: number): boolean {
+  if (recentDurations.length === 0)
+    return elapsedMs >= (behind >= FIRST_RUN_BLOCKED_MIN ? FIRST_RUN_HUNG_MS : FIRST_RUN_NONBLOCKING_HUNG_MS)
+  const sorted = recentDurations.toSorted((a, b) => a - b)
   // With enough samples, ignore the longest, so that one earlier hang does not hide the next.
-  const most = sorted[Math.max(0, sorted.length - (sorted.length < 4 ? 1 : 2))] as number
-  return forMs >= (behind > 0 ? Math.max(HANGS_MS_MIN, 2 * most) : Math.max(ALONE_MS_MIN, 5 * most))
+  const longestMs = sorted[Math.max(0, sorted.length - (sorted.length < 4 ? 1 : 2))] as number
+  return (
+    elapsedMs >=
+    (behind > 0 ? Math.max(HUNG_MS_MIN, 2 * longestMs) : Math.max(NONBLOCKING_HUNG_MS_MIN, 5 * longestMs))
+  )
 }
 
-export function usualOf(took: readonly number[]): number | undefined {
-  return took.toSorted((a, b) => a - b)[took.length >> 1]
+export function medianDuration(recentDurations: readonly number[]): number | undefined {
+  return recentDurations.toSorted((a, b) => a - b)[recentDurations.length >> 1]
 }
 
 /** Combines the entries for the same task or handler. Sorts runs that block others first, and then by age. */
-export function joinedHanging(all: readonly HangingRun[]): HangingRun[] {
+export function mergeHangingRuns(all: readonly HangingRun[]): HangingRun[] {
   const found = new Map<string, HangingRun>()
   for (const each of all.toSorted((a, b) => a.startedAt - b.startedAt)) {
-    const subject = subjectOf(each)
+    const subject = hangingKeyOf(each)
     const first = found.get(subject)
     found.set(subject, first === undefined ? each : { ...first, count: first.count + each.count })
   }
@@ -76,7 +80,7 @@ export function joinedHanging(all: readonly HangingRun[]): HangingRun[] {
 }
 
 /** Returns the key that groups hung runs: the id of a recurring task, or the handler name for one-off tasks. */
-export function subjectOf({
+export function hangingKeyOf({
   recurring,
   task,
   name,
@@ -88,31 +92,33 @@ export function subjectOf({
 export function hangingTitle(
   { label, behind, count, startedAt }: HangingRun,
   now: number,
-  clock: (at: number) => string,
+  formatTime: (at: number) => string,
 ): string {
-  if (behind > 0) return `${label} has not run since ${clock(startedAt)}`
+  if (behind > 0) return `${label} has not run since ${formatTime(startedAt)}`
   const runs = count === 1 ? `a run of ${label} has` : `${count} runs of ${label} have`
-  return `${runs} been running for ${roughLength(now - startedAt)}`
+  return `${runs} been running for ${formatRoughDuration(now - startedAt)}`
 }
 
 /** Returns details such as 'the current run started 10 min ago (a run usually takes 40 s); …'. */
 export function hangingReason(
   { behind, startedAt, usualMs, succeededAt, recurring, worker }: HangingRun,
   now: number,
-  clock: (at: number) => string,
+  formatTime: (at: number) => string,
 ): string {
   const usual =
-    usualMs === undefined ? 'this is the first run' : `a run usually takes ${roughLength(usualMs)}`
-  const most =
-    behind >= BEHIND_MAX ? `${BEHIND_MAX} or more later occurrences have` : `${behind} later occurrences have`
+    usualMs === undefined ? 'this is the first run' : `a run usually takes ${formatRoughDuration(usualMs)}`
+  const pluralText =
+    behind >= BLOCKED_OCCURRENCES_MAX
+      ? `${BLOCKED_OCCURRENCES_MAX} or more later occurrences have`
+      : `${behind} later occurrences have`
   const texts = [
-    behind > 0 ? `the current run started ${roughLength(now - startedAt)} ago (${usual})` : usual,
-    behind > 0 ? `${behind === 1 ? '1 later occurrence has' : most} been blocked` : '',
+    behind > 0 ? `the current run started ${formatRoughDuration(now - startedAt)} ago (${usual})` : usual,
+    behind > 0 ? `${behind === 1 ? '1 later occurrence has' : pluralText} been blocked` : '',
     !recurring
       ? ''
       : succeededAt === undefined
         ? 'the task has never succeeded'
-        : `last success at ${clock(succeededAt)}`,
+        : `last success at ${formatTime(succeededAt)}`,
     worker === undefined || worker === '' ? '' : `running in ${worker}`,
   ]
   return texts.filter(text => text !== '').join('; ')

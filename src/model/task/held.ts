@@ -17,7 +17,7 @@ export function heldAdvice(run: string): string {
 }
 
 /** Combines the reports from all nodes into one entry per handler. */
-export function joinedHeld(all: readonly HeldRuns[]): HeldRuns[] {
+export function mergeHeldRuns(all: readonly HeldRuns[]): HeldRuns[] {
   const byName = new Map<string, HeldRuns>()
   for (const each of all.toSorted((a, b) => a.since - b.since)) {
     const first = byName.get(each.name)
@@ -27,7 +27,7 @@ export function joinedHeld(all: readonly HeldRuns[]): HeldRuns[] {
 }
 
 /** The error for a retry from a step that the run has not stored. `names` lists the stored steps. */
-export function notKept(run: string, name: string, names: readonly string[]): CarillonError {
+export function stepNotFoundError(run: string, name: string, names: readonly string[]): CarillonError {
   const known =
     names.length === 0
       ? 'The run has no steps'
@@ -40,7 +40,7 @@ export function notKept(run: string, name: string, names: readonly string[]): Ca
   })
 }
 
-export function wereUndone(run: string): CarillonError {
+export function stepsCompensatedError(run: string): CarillonError {
   return new CarillonError(
     'CONFLICT',
     `Cannot retry run ${run} from a step, because its steps were compensated (undone). Retry the whole run.`,

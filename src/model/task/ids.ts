@@ -38,7 +38,7 @@ export function parseRunId(
 const BACKFILL = /^(.+)\/backfill(?:\.[\w-]+)?\/-?\d+\.\d+$/
 
 /** Returns the id of the recurring task that a backfill task belongs to, or undefined for any other id. */
-export function backfilledOf(id: string): string | undefined {
+export function backfillSourceOf(id: string): string | undefined {
   return id.includes('/backfill') ? BACKFILL.exec(id)?.[1] : undefined
 }
 
@@ -47,30 +47,30 @@ export function backfilledOf(id: string): string | undefined {
 // into 256 equal slots, and candidate ids are tried until one hashes to the sequence's slot.
 
 /** There are at most 256 ranges, so each hash slot lies within a single range. */
-const PLACES = 256
+const HASH_SLOTS = 256
 /** The probability that this many candidate ids all miss the slot is negligible. */
 const TRIES_MAX = 0x1_0000
 
 /** Returns the hash slot (0 to 255) for the `inOrder` tasks of a handler and tenant. */
-export function placeOf(name: string, tenant: string): number {
-  return rangeOf(`${hash32(name)}:${hash32(tenant)}`, PLACES)
+export function hashSlotOfSequence(name: string, tenant: string): number {
+  return rangeOf(`${hash32(name)}:${hash32(tenant)}`, HASH_SLOTS)
 }
 
-export function placeOfId(id: string): number {
-  return rangeOf(id, PLACES)
+export function hashSlotOfId(id: string): number {
+  return rangeOf(id, HASH_SLOTS)
 }
 
-export function isAt(place: number, id: string): boolean {
-  return placeOfId(id) === place
+export function isInHashSlot(slot: number, id: string): boolean {
+  return hashSlotOfId(id) === slot
 }
 
 /** Returns the first of the candidate ids `make(0)`, `make(1)`, … that hashes to the slot. */
-export function idAt(place: number, make: (n: number) => string): string {
+export function findIdInSlot(slot: number, make: (n: number) => string): string {
   for (let n = 0; n < TRIES_MAX; n++) {
     const id = make(n)
-    if (isAt(place, id)) return id
+    if (isInHashSlot(slot, id)) return id
   }
-  throw new Error(`no id is at place ${place}`)
+  throw new Error(`no id is at place ${slot}`)
 }
 
 /** Scopes the deduplication key of an `inOrder` task to its tenant. */
@@ -79,6 +79,6 @@ export function inOrderKey(key: string, tenant: string | undefined): string {
 }
 
 /** Varies the last four digits of a keyed task's regular id (`hashed`) until the id hashes to the slot. */
-export function keyedIdAt(place: number, hashed: string): string {
-  return idAt(place, n => `${hashed.slice(0, -4)}${n.toString(16).padStart(4, '0')}`)
+export function keyedIdInSlot(slot: number, hashed: string): string {
+  return findIdInSlot(slot, n => `${hashed.slice(0, -4)}${n.toString(16).padStart(4, '0')}`)
 }

@@ -19,13 +19,13 @@ import {
 } from './notices.ts'
 import { isStrict } from './policy.ts'
 import type { Run, TaskRecord } from './record.ts'
-import { isInPieces } from './steps/pieces.ts'
+import { isChunked } from './steps/pieces.ts'
 
 /** The revision of a loser whose definition is unknown. Its record borrows the winner's definition. */
 export const PARTIAL_REV = 0
 
 /** The largest definition that fits into a notice as base64, with room for the other fields. */
-const CARRIED_BYTES_MAX = DEFINITION_BYTES_MAX * 0.7
+const EMBEDDED_BYTES_MAX = DEFINITION_BYTES_MAX * 0.7
 
 /** Returns true if the winning generation was created without knowledge of the losing generation. */
 export function areConcurrent(loser: TaskRecord, winner: TaskRecord): boolean {
@@ -52,12 +52,12 @@ function contextOf({ kind }: Inheritance, loser: TaskRecord, winner: TaskRecord)
   }
   const { recurring, extras, source, start, end } = winner.definition
   // A child task's definition is omitted, because a recreated child would report a second outcome to its parent.
-  if (kind !== 'trigger' || recurring || extras?.parent !== undefined || end - start > CARRIED_BYTES_MAX)
+  if (kind !== 'trigger' || recurring || extras?.parent !== undefined || end - start > EMBEDDED_BYTES_MAX)
     return {}
   return { definition: toBase64(source.subarray(start, end)) }
 }
 
-export function carriedDefinition({ definition }: InheritanceNotice): Definition | undefined {
+export function embeddedDefinition({ definition }: InheritanceNotice): Definition | undefined {
   if (definition === undefined) return undefined
   const bytes = fromBase64(definition)
   return new Definition(new ByteReader(bytes), bytes.length)
@@ -67,12 +67,12 @@ export function carriedDefinition({ definition }: InheritanceNotice): Definition
  * Returns true if the notice applies to the record. The record must be the generation that the notice addresses, or
  * must have superseded that generation without a user intending it.
  */
-export function isHeir(record: TaskRecord, notice: InheritanceNotice, writtenAt: number): boolean {
+export function shouldInherit(record: TaskRecord, notice: InheritanceNotice, writtenAt: number): boolean {
   const { life, firstLife, definition, hlc } = record
   if (life === notice.parent.life) return true
   if (isStrict(definition.policy)) return false
   const { cancelled } = notice
-  const request = cancelled?.request ?? carriedDefinition(notice)
+  const request = cancelled?.request ?? embeddedDefinition(notice)
   if (request !== undefined && shareRequest(request, definition)) return true
   return firstLife && (cancelled === undefined ? life <= writtenAt : hlc < cancelled.hlc)
 }
@@ -132,8 +132,8 @@ function triggersOf(loser: TaskRecord): Inheritance[] {
  */
 function messagesOf({ steps, endedAt }: Run, isRepeated: boolean): Inheritance[] {
   if (steps === undefined || endedAt > 0) return []
-  return [...steps.came()]
-    .filter(each => each.kind === 'message' && !isInPieces(each))
+  return [...steps.incomingEntries()]
+    .filter(each => each.kind === 'message' && !isChunked(each))
     .filter(({ state, tries, body }) => state === 'open' || (isRepeated && (tries === 0 || body.length > 0)))
     .sort((a, b) => a.order - b.order)
     .map(({ key, body }) => ({ kind: 'message', key, json: utf8Of(body) }))
@@ -144,8 +144,8 @@ function childResults({ steps, instant, endedAt }: Run, winner: TaskRecord, now:
   if (steps?.generation !== 0 || endedAt > 0 || !winner.firstLife) return []
   if (winner.definition.at !== instant && winner.findRun(instant) === undefined) return []
   const { id: task, life } = winner
-  return [...steps.came()]
-    .filter(each => each.kind === 'child' && !isInPieces(each))
+  return [...steps.incomingEntries()]
+    .filter(each => each.kind === 'child' && !isChunked(each))
     .map(({ key, state, body }) =>
       writeNotice('child', task, `${task} ${life} ${instant} ${key}`, now, {
         parent: { task, life, instant, child: key },

@@ -23,13 +23,13 @@ export function jsonText(value: unknown, lengthMax = Number.POSITIVE_INFINITY): 
     const text = JSON.stringify(value) as string | undefined
     const isPlain = typeof value === 'string' || typeof value === 'boolean' || value === null
     if (isPlain || (text !== undefined && text.length > lengthMax)) return { text: text as string }
-    const wrong = wrongPart(value, 0)
-    if (wrong !== undefined) return wrong
+    const problem = findNonJsonPart(value, 0)
+    if (problem !== undefined) return problem
     return text === undefined
       ? { path: '', found: 'an object whose toJSON() returns no JSON value' }
       : { text }
   } catch (cause) {
-    const path = bigIntIn(value)
+    const path = findBigIntPath(value)
     if (path !== undefined) return { path, found: 'a BigInt (convert it to a string)' }
     const why = cause instanceof Error ? String(cause.message).split('\n')[0] : 'a non-Error value was thrown'
     return { path: '', found: `an object that JSON.stringify rejects (${why})` }
@@ -42,10 +42,10 @@ const LOSSY = /\{\}|null|\{"0":/
 /**
  * Returns the first part of `value` that its serialization `text` does not represent, or undefined if nothing is lost.
  */
-export function lostPart(value: unknown, text: string): { path: string; found: string } | undefined {
+export function findLossyPart(value: unknown, text: string): { path: string; found: string } | undefined {
   if (!LOSSY.test(text)) return undefined
   try {
-    return wrongPart(value, 0)
+    return findNonJsonPart(value, 0)
   } catch {
     // Inspection can throw, for example on a proxy. Accept the value, because JSON.stringify succeeded.
     return undefined
@@ -53,7 +53,7 @@ export function lostPart(value: unknown, text: string): { path: string; found: s
 }
 
 /** Returns the path of the first BigInt in the value. A BigInt makes JSON.stringify throw. */
-function bigIntIn(value: unknown): string | undefined {
+function findBigIntPath(value: unknown): string | undefined {
   const paths = new Map<unknown, string>()
   let found: string | undefined
   try {
@@ -71,7 +71,7 @@ function bigIntIn(value: unknown): string | undefined {
 }
 
 /** Finds the first part that JSON cannot represent. The value has already been stringified, so it has no cycles. */
-function wrongPart(value: unknown, depth: number): { path: string; found: string } | undefined {
+function findNonJsonPart(value: unknown, depth: number): { path: string; found: string } | undefined {
   switch (typeof value) {
     case 'string':
     case 'boolean':
@@ -87,39 +87,39 @@ function wrongPart(value: unknown, depth: number): { path: string; found: string
   }
   if (value === null) return undefined
   if (depth > DEPTH_MAX) return { path: '', found: `nested more than ${DEPTH_MAX} levels deep` }
-  if (typeof (value as { toJSON?: unknown }).toJSON === 'function') return wrongDate(value)
+  if (typeof (value as { toJSON?: unknown }).toJSON === 'function') return checkDate(value)
   if (Array.isArray(value)) {
     for (let i = 0; i < value.length; i++) {
-      const wrong = wrongPart(value[i], depth + 1)
-      if (wrong !== undefined) return { path: `[${i}]${wrong.path}`, found: wrong.found }
+      const problem = findNonJsonPart(value[i], depth + 1)
+      if (problem !== undefined) return { path: `[${i}]${problem.path}`, found: problem.found }
     }
     return undefined
   }
   const prototype = Object.getPrototypeOf(value) as object | null
   if (prototype !== Object.prototype && prototype !== null) {
-    const kind = KINDS_WITHOUT_JSON.find(each => value instanceof each)
+    const kind = NON_JSON_CLASSES.find(each => value instanceof each)
     if (kind !== undefined) return { path: '', found: `a ${kind.name}` }
     if (ArrayBuffer.isView(value)) return { path: '', found: 'binary data (encode it as base64)' }
   }
   for (const key in value) {
     const part = (value as Record<string, unknown>)[key]
     if (typeof part === 'string' || part === undefined) continue
-    const wrong = wrongPart(part, depth + 1)
-    if (wrong !== undefined && Object.hasOwn(value, key))
-      return { path: `.${key}${wrong.path}`, found: wrong.found }
+    const problem = findNonJsonPart(part, depth + 1)
+    if (problem !== undefined && Object.hasOwn(value, key))
+      return { path: `.${key}${problem.path}`, found: problem.found }
   }
   return undefined
 }
 
 /** Detects an invalid Date, which JSON.stringify would turn into null. */
-function wrongDate(value: object): { path: string; found: string } | undefined {
+function checkDate(value: object): { path: string; found: string } | undefined {
   return value instanceof Date && Number.isNaN(value.getTime())
     ? { path: '', found: 'an invalid Date' }
     : undefined
 }
 
 /** Classes that JSON.stringify serializes as `{}` regardless of their contents. */
-const KINDS_WITHOUT_JSON = [
+const NON_JSON_CLASSES = [
   Map,
   Set,
   WeakMap,

@@ -4,7 +4,7 @@
  * wins.
  */
 
-import { invalid, unknownNames } from './options/invalid-input.ts'
+import { invalid, unknownOptionsError } from './options/invalid-input.ts'
 import { parseDuration } from './schedule/duration.ts'
 
 /** Concurrency, rate and queue limits for a handler. An omitted limit does not apply. */
@@ -57,19 +57,19 @@ const LIMIT_TEXT =
 const RATE_TEXT = "a rate such as '100/m', '5/s' or '1000/12h', with a period from 100 ms to 31 days"
 
 /** Parses the `limit` option, which is one limit or an array of limits. Throws INVALID. */
-export function handlerLimitOf(given: unknown, field = 'limit'): HandlerLimit {
+export function parseHandlerLimit(given: unknown, field = 'limit'): HandlerLimit {
   const list = Array.isArray(given) ? (given as readonly unknown[]) : [given]
-  const limits = list.map((each, i) => limitOf(each, Array.isArray(given) ? `${field}[${i}]` : field))
+  const limits = list.map((each, i) => parseLimit(each, Array.isArray(given) ? `${field}[${i}]` : field))
   if (limits.length === 0) throw invalid(field, given, LIMIT_TEXT)
-  return strictest(limits) as HandlerLimit
+  return strictestLimit(limits) as HandlerLimit
 }
 
-function limitOf(given: unknown, field: string): HandlerLimit {
+function parseLimit(given: unknown, field: string): HandlerLimit {
   if (typeof given !== 'object' || given === null) throw invalid(field, given, LIMIT_TEXT)
   const unknown = Object.keys(given).filter(name => !FIELDS.includes(name))
   if (unknown.length > 0)
-    throw unknownNames(
-      unknown.map(name => ({ name, field: `${field}.${name}`, ours: undefined })),
+    throw unknownOptionsError(
+      unknown.map(name => ({ name, field: `${field}.${name}`, hint: undefined })),
       FIELDS,
     )
   const { concurrency, rate, waiting, per } = given as LimitOptions
@@ -82,14 +82,14 @@ function limitOf(given: unknown, field: string): HandlerLimit {
   if (per !== undefined && per !== 'tenant') throw invalid(`${field}.per`, per, "'tenant' or undefined")
   const bound: Bound = {
     ...(concurrency === undefined ? {} : { concurrency }),
-    ...(rate === undefined ? {} : { rate: rateOf(rate, `${field}.rate`) }),
+    ...(rate === undefined ? {} : { rate: parseRate(rate, `${field}.rate`) }),
     ...(waiting === undefined ? {} : { waiting }),
   }
   return per === 'tenant' ? { tenant: bound } : { all: bound }
 }
 
 /** Parses a rate such as '100/m'. Throws INVALID. */
-function rateOf(text: unknown, field: string): Rate {
+function parseRate(text: unknown, field: string): Rate {
   const [, digits, period = ''] =
     /^\s*(\d{1,7})\s*(?:\/|\bper\b)\s*(\S.*)$/.exec(typeof text === 'string' ? text : '') ?? []
   const max = Number(digits)
@@ -109,7 +109,7 @@ function isCount(value: unknown, max: number): value is number {
 }
 
 /** Combines limits by taking the strictest value of each field. Returns undefined if there are no limits. */
-export function strictest(limits: Iterable<HandlerLimit>): HandlerLimit | undefined {
+export function strictestLimit(limits: Iterable<HandlerLimit>): HandlerLimit | undefined {
   let all: Bound | undefined
   let tenant: Bound | undefined
   for (const limit of limits) {

@@ -14,7 +14,7 @@ export interface Lack {
   readonly until: number
 }
 
-export function lackText({ from, until }: Lack): string {
+export function dataLossText({ from, until }: Lack): string {
   const since = from === 0 ? '' : `from ${new Date(from).toISOString()} `
   return `changes ${since}until ${new Date(until).toISOString()} are missing, because the storage backend lost them before this node started`
 }

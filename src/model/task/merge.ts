@@ -23,7 +23,7 @@ import { NONE_CLOSED, NOT_YET, type Run, TaskRecord } from './record.ts'
 import { isRunEnd, RUN_STATES, type RunState } from './states.ts'
 import { type CompareActors, compareVersions, epochOf, SOME_FIRST, type Version, WRITER } from './versions.ts'
 
-export type Merged<R extends Run> =
+export type MergeResult<R extends Run> =
   | { readonly kind: 'record'; readonly record: TaskRecord<R> }
   /** The task has ended. */
   | { readonly kind: 'dropped'; readonly record: TaskRecord<R> }
@@ -44,7 +44,7 @@ export function applyChange<R extends Run>(
   base: TaskRecord<R> | undefined,
   change: Change,
   options: MergeOptions<R>,
-): Merged<R> {
+): MergeResult<R> {
   const { actor, n, range, compareActors } = options
   const { definition } = change
   let record = base
@@ -61,12 +61,12 @@ export function applyChange<R extends Run>(
   // Two actors may create the same generation while only one knows of an earlier generation. Clearing `firstLife` keeps
   // the new run ids distinct from those of the earlier generation.
   if (definition !== undefined && !change.firstLife) record.firstLife = false
-  if (definition !== undefined) takeDefinition(record, definition, version, n, compareActors)
-  if (change.register !== undefined) takeRegister(record, change.register, options)
+  if (definition !== undefined) mergeDefinition(record, definition, version, n, compareActors)
+  if (change.register !== undefined) mergeRegister(record, change.register, options)
   if (change.times !== undefined || change.dropped)
-    takeTimes(record, change.times ?? timesOfEnd(record, change), change.dropped, version, compareActors)
-  for (const run of change.runs) takeRun(record, run, version, options)
-  for (const run of change.news) takeSteps(record, run)
+    mergeTimes(record, change.times ?? timesOfEnd(record, change), change.dropped, version, compareActors)
+  for (const run of change.runs) mergeRun(record, run, version, options)
+  for (const run of change.news) mergeSteps(record, run)
   record.include(actor, n)
   const { cancelVersion } = record
   record.cancelled = cancelVersion !== undefined && compareVersions(cancelVersion, record, compareActors) > 0
@@ -85,29 +85,29 @@ export function mergeRecords<R extends Run>(
   if (other.life !== into.life) return other.life > into.life ? other : into
   const { range } = into
   if (!other.firstLife) into.firstLife = false
-  const isSame = isSameFirst(into, into.definition, other, other.definition)
+  const isSame = isSameFirstVersion(into, into.definition, other, other.definition)
   // Merge the definition first, because the winning version determines which schedule position and runs are current.
-  takeDefinition(into, other.definition, other.version, other.definedN, compareActors)
+  mergeDefinition(into, other.definition, other.version, other.definedN, compareActors)
   // Two definitions from one request are one version, so changes of either apply to both.
   const theirs = isSame ? into.version : other.version
   const { pausedVersion, cancelVersion, timesVersion = theirs } = other
   const register = (what: 'paused' | 'resumed' | 'cancelled', { rev, hlc, actor }: Version): void =>
-    takeRegister(into, { what, rev, hlc }, { actor, n: 0, range, makeRun, compareActors })
+    mergeRegister(into, { what, rev, hlc }, { actor, n: 0, range, makeRun, compareActors })
   if (pausedVersion !== undefined) register(other.paused ? 'paused' : 'resumed', pausedVersion)
   if (cancelVersion !== undefined) register('cancelled', cancelVersion)
   for (const { version, closed } of other.closedBefore) {
-    takeTimes(into, { ...NO_TIMES, closed }, false, version, compareActors)
+    mergeTimes(into, { ...NO_TIMES, closed }, false, version, compareActors)
   }
   const { next, fired, lastAt, closed, ended } = other
-  takeTimes(into, { next, fired, lastAt, closed }, ended, timesVersion, compareActors)
+  mergeTimes(into, { next, fired, lastAt, closed }, ended, timesVersion, compareActors)
   // Do this before merging the dots, while they still show which of the other's run states each record has seen.
   const pruned = into.runs.filter(run => !isRunEnd(run.state) && hasPruned(other, run))
-  const knowsAll = includesAll(into, other) ? 'ours' : includesAll(other, into) ? 'theirs' : undefined
-  const said = other.runs.filter(run => !hasPruned(into, run))
+  const superset = includesAll(into, other) ? 'ours' : includesAll(other, into) ? 'theirs' : undefined
+  const incomingRuns = other.runs.filter(run => !hasPruned(into, run))
   if (pruned.length > 0) into.runs = into.runs.filter(run => !pruned.includes(run))
-  for (const run of said) {
+  for (const run of incomingRuns) {
     const { actor, n, version = theirs } = run
-    takeRun(into, run, version, { actor, n, range, makeRun, compareActors }, knowsAll)
+    mergeRun(into, run, version, { actor, n, range, makeRun, compareActors }, superset)
   }
   for (const { actor, n } of other.dots) into.include(actor, n)
   into.cancelled =
@@ -130,7 +130,9 @@ function hasPruned(record: TaskRecord, { instant, manual, actor, n }: Run): bool
 
 /** Returns true if the task has nothing left to run. Its record is retained only until all replicas know this. */
 export function hasEnded(record: TaskRecord): boolean {
-  return record.cancelled || (record.ended && record.timesVersion === undefined && !record.hasAskedRun)
+  return (
+    record.cancelled || (record.ended && record.timesVersion === undefined && !record.hasOpenRequestedRun)
+  )
 }
 
 const NO_TIMES: Times = { next: NOT_YET, fired: 0, lastAt: NOT_YET, closed: NOT_YET }
@@ -146,16 +148,16 @@ function versionOf(change: Change, record: TaskRecord, actor: number): Version {
   const { version } = change
   if (version !== undefined) return version.actor === WRITER ? { ...version, actor } : version
   // The change implies its actor's first version, which was applied earlier. That version is current or superseded.
-  const isAtHand = record.rev === 1 && (record.actor === actor || record.definition.isGenerated)
-  return isAtHand ? record.version : SOME_FIRST
+  const isCurrent = record.rev === 1 && (record.actor === actor || record.definition.isGenerated)
+  return isCurrent ? record.version : SOME_FIRST
 }
 
 /** Returns true if both definitions come from one request that reached two owners. A generated id proves this. */
-function isSameFirst(a: Version, { isGenerated }: Definition, b: Version, other: Definition): boolean {
+function isSameFirstVersion(a: Version, { isGenerated }: Definition, b: Version, other: Definition): boolean {
   return a.rev === 1 && b.rev === 1 && isGenerated && other.isGenerated
 }
 
-function takeDefinition<R extends Run>(
+function mergeDefinition<R extends Run>(
   record: TaskRecord<R>,
   definition: Definition,
   version: Version,
@@ -164,14 +166,14 @@ function takeDefinition<R extends Run>(
 ): void {
   const before = record.version
   if (compareVersions(version, before, compareActors) <= 0) return
-  const isSame = isSameFirst(before, record.definition, version, definition)
+  const isSame = isSameFirstVersion(before, record.definition, version, definition)
   record.rev = version.rev
   record.hlc = version.hlc
   record.actor = version.actor
   record.definedN = n
   if (isSame) return
   record.definition = definition
-  for (const run of record.runs) run.version = stampOf(run.version ?? before, record, compareActors)
+  for (const run of record.runs) run.version = storedVersionOf(run.version ?? before, record, compareActors)
   const { closedBefore, timesVersion = before } = record
   record.closedBefore = NONE_CLOSED
   for (const each of closedBefore) rememberClosed(record, each.version, each.closed, compareActors)
@@ -182,7 +184,7 @@ function takeDefinition<R extends Run>(
     setTimes(record, NO_TIMES, false)
   }
   record.timesVersion = undefined
-  growTimes(record, { ...NO_TIMES, next: definition.at }, false)
+  advanceTimes(record, { ...NO_TIMES, next: definition.at }, false)
 }
 
 /** Raises the `closed` watermark of a version other than the version of the record's schedule position. */
@@ -193,7 +195,7 @@ function rememberClosed(
   compareActors: CompareActors,
 ): void {
   if (closed === NOT_YET) return
-  const of = stampOf(version, record, compareActors) ?? version
+  const of = storedVersionOf(version, record, compareActors) ?? version
   const before = closedOf(record, of, compareActors)
   if (closed <= before) return
   const others = record.closedBefore.filter(each => compareVersions(each.version, of, compareActors) !== 0)
@@ -212,13 +214,17 @@ function closedOf(record: TaskRecord, version: Version, compareActors: CompareAc
  * Returns the value for `run.version`: undefined for the current version, and SOME_FIRST for any superseded first
  * version.
  */
-function stampOf(version: Version, record: TaskRecord, compareActors: CompareActors): Version | undefined {
+function storedVersionOf(
+  version: Version,
+  record: TaskRecord,
+  compareActors: CompareActors,
+): Version | undefined {
   const order = compareVersions(version, record, compareActors)
   if (order === 0) return undefined
   return order < 0 && version.rev === 1 ? SOME_FIRST : version
 }
 
-function takeRegister<R extends Run>(
+function mergeRegister<R extends Run>(
   record: TaskRecord<R>,
   { what, rev, hlc }: NonNullable<Change['register']>,
   { actor, compareActors }: MergeOptions<R>,
@@ -231,21 +237,21 @@ function takeRegister<R extends Run>(
   if (what !== 'cancelled') record.paused = what === 'paused'
 }
 
-function takeTimes(
+function mergeTimes(
   record: TaskRecord,
   times: Times,
   ended: boolean,
   version: Version,
   compareActors: CompareActors,
 ): void {
-  const atHand = record.timesVersion ?? record.version
-  const order = compareVersions(version, atHand, compareActors)
+  const currentVersion = record.timesVersion ?? record.version
+  const order = compareVersions(version, currentVersion, compareActors)
   if (order < 0) return rememberClosed(record, version, times.closed, compareActors)
   if (order > 0) {
-    rememberClosed(record, atHand, record.closed, compareActors)
+    rememberClosed(record, currentVersion, record.closed, compareActors)
     record.timesVersion = version
     setTimes(record, times, ended)
-  } else growTimes(record, times, ended)
+  } else advanceTimes(record, times, ended)
 }
 
 function setTimes(record: TaskRecord, times: Times, ended: boolean): void {
@@ -256,7 +262,7 @@ function setTimes(record: TaskRecord, times: Times, ended: boolean): void {
   record.ended = ended
 }
 
-function growTimes(record: TaskRecord, times: Times, ended: boolean): void {
+function advanceTimes(record: TaskRecord, times: Times, ended: boolean): void {
   if (Number.isNaN(record.next) || times.next > record.next) record.next = times.next
   if (times.fired > record.fired) record.fired = times.fired
   if (times.lastAt > record.lastAt) record.lastAt = times.lastAt
@@ -265,7 +271,7 @@ function growTimes(record: TaskRecord, times: Times, ended: boolean): void {
 }
 
 /** Merges new steps into their run. If the run is missing, it has finished and no longer needs the steps. */
-function takeSteps(record: TaskRecord, { instant, manual, steps }: Run): void {
+function mergeSteps(record: TaskRecord, { instant, manual, steps }: Run): void {
   const run = record.runs.find(each => each.instant === instant && each.manual === manual)
   if (run === undefined || steps === undefined) return
   if (run.steps === undefined) run.steps = steps
@@ -276,14 +282,14 @@ function takeSteps(record: TaskRecord, { instant, manual, steps }: Run): void {
  * Merges a run state into the record. `change` is modified, and the record may retain parts of it. When two replicas
  * are merged, `superset` names the replica, if any, that includes all changes of the other.
  */
-export function takeRun<R extends Run>(
+export function mergeRun<R extends Run>(
   record: TaskRecord<R>,
   change: Run,
   version: Version,
   options: MergeOptions<R>,
-  knowsAll?: 'ours' | 'theirs',
+  superset?: 'ours' | 'theirs',
 ): void {
-  change.version = stampOf(change.version ?? version, record, options.compareActors)
+  change.version = storedVersionOf(change.version ?? version, record, options.compareActors)
   change.actor = options.actor
   change.n = options.n
   const { instant, manual } = change
@@ -295,7 +301,7 @@ export function takeRun<R extends Run>(
     // Merge the steps no matter which state wins, because a replayed handler must not repeat them.
     if (change.steps !== undefined && run.steps !== undefined) {
       const isOursLater = run.steps.generation > change.steps.generation
-      run.steps.merge(change.steps, knowsAll === (isOursLater ? 'ours' : 'theirs'))
+      run.steps.merge(change.steps, superset === (isOursLater ? 'ours' : 'theirs'))
     }
     const order = compareRuns(change, run, record, options.compareActors)
     // Tied states come from the same actor, so the sequence number decides which is newer.
@@ -332,7 +338,7 @@ function compareRuns(a: Run, b: Run, record: TaskRecord, compareActors: CompareA
   if (epochs !== 0) return epochs
   if (a.state === 'completed' || b.state === 'completed') {
     if (a.state !== b.state) return a.state === 'completed' ? 1 : -1
-    return -compareStamps(a, b, compareActors)
+    return -compareEndTimes(a, b, compareActors)
   }
   const [one, other] = [a.version ?? record, b.version ?? record]
   // First versions are not compared, because they share the run id and are indistinguishable once superseded.
@@ -344,20 +350,20 @@ function compareRuns(a: Run, b: Run, record: TaskRecord, compareActors: CompareA
   const isEnd = isRunEnd(a.state)
   if (isEnd !== isRunEnd(b.state)) return isEnd ? 1 : -1
   // Requeued attempts also count as progress, because they had started.
-  const [begun, others] = [a.attempt + a.returned, b.attempt + b.returned]
-  if (begun !== others) return begun - others
-  if (a.state !== b.state) return RANK[a.state] - RANK[b.state]
-  return isEnd ? -compareStamps(a, b, compareActors) : compareActors(a.actor, b.actor)
+  const [startsOfA, startsOfB] = [a.attempt + a.returned, b.attempt + b.returned]
+  if (startsOfA !== startsOfB) return startsOfA - startsOfB
+  if (a.state !== b.state) return STATE_RANK[a.state] - STATE_RANK[b.state]
+  return isEnd ? -compareEndTimes(a, b, compareActors) : compareActors(a.actor, b.actor)
 }
 
-function compareStamps(a: Run, b: Run, compareActors: CompareActors): number {
+function compareEndTimes(a: Run, b: Run, compareActors: CompareActors): number {
   return a.endedAt === b.endedAt ? compareActors(a.actor, b.actor) : a.endedAt - b.endedAt
 }
 
 /**
  * Merge precedence of run states. Open states follow the order of an attempt. More definite final states rank higher.
  */
-const RANK: Readonly<Record<RunState, number>> = {
+const STATE_RANK: Readonly<Record<RunState, number>> = {
   running: 0,
   waiting: 0.5,
   retrying: 1,

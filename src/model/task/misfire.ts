@@ -23,7 +23,7 @@ export interface CatchUp {
 }
 
 /** A span of occurrences that passed without a run. */
-export interface Missed {
+export interface MissedOccurrences {
   readonly count: number
   readonly from: number
   readonly to: number
@@ -39,7 +39,7 @@ export interface Missed {
 
 /** Counting missed occurrences stops at this number. */
 export const MISSED_COUNT_MAX = 10_000
-const WINDOWS_MS = [
+const LOOKBACK_WINDOWS_MS = [
   1000,
   60_000,
   3_600_000,
@@ -76,43 +76,48 @@ export function catchUp(
   { misfire, precision }: Pick<Policy, 'misfire' | 'precision'>,
 ): CatchUp {
   const wanted = misfire.kind === 'all' ? Math.max(1, misfire.max) : 1
-  const latest = latestUpTo(recurrence, next, now, wanted)
+  const latest = latestOccurrences(recurrence, next, now, wanted)
   const lastAt = latest.at(-1) as number
   const following = recurrence.next(lastAt) ?? NEVER
   // Even `skip` runs the latest occurrence if it is on time. With an interval of at most `afterMs`, the latest
   // occurrence would always qualify, so a shorter grace period applies.
   const graceMs = following - lastAt > misfire.afterMs ? misfire.afterMs : onTimeMs(precision)
   const run = misfire.kind === 'skip' && now - lastAt > graceMs ? [] : latest
-  return { run, missed: countUpTo(recurrence, next, now) - run.length, lastAt, next: following }
+  return { run, missed: countOccurrences(recurrence, next, now) - run.length, lastAt, next: following }
 }
 
 /** Returns the count and bounds of the occurrences in [first, now]. `first` must be an occurrence. */
-export function passedUpTo(
+export function elapsedOccurrences(
   recurrence: Recurrence,
   first: number,
   now: number,
 ): { readonly count: number; readonly from: number; readonly to: number } {
-  const [to = first] = latestUpTo(recurrence, first, now, 1)
-  return { count: countUpTo(recurrence, first, now), from: first, to }
+  const [to = first] = latestOccurrences(recurrence, first, now, 1)
+  return { count: countOccurrences(recurrence, first, now), from: first, to }
 }
 
 /**
  * Returns the latest `count` occurrences in [first, now], oldest first. The search looks back through growing windows,
  * so it stays fast after a gap of years.
  */
-export function latestUpTo(recurrence: Recurrence, first: number, now: number, count: number): number[] {
-  for (const window of WINDOWS_MS) {
+export function latestOccurrences(
+  recurrence: Recurrence,
+  first: number,
+  now: number,
+  count: number,
+): number[] {
+  for (const window of LOOKBACK_WINDOWS_MS) {
     const from = now - window
     if (from <= first) break
-    const found = instantsAfter(recurrence, from, now, count)
+    const found = occurrencesAfter(recurrence, from, now, count)
     if (found.length >= count) return found
   }
-  const found = instantsAfter(recurrence, first, now, count)
+  const found = occurrencesAfter(recurrence, first, now, count)
   return found.length < count ? [first, ...found] : found
 }
 
 /** Returns the latest `count` occurrences in (from, now]. */
-function instantsAfter(recurrence: Recurrence, from: number, now: number, count: number): number[] {
+function occurrencesAfter(recurrence: Recurrence, from: number, now: number, count: number): number[] {
   const found: number[] = []
   for (let at = recurrence.next(from); at !== undefined && at <= now; at = recurrence.next(at)) {
     found.push(at)
@@ -121,7 +126,7 @@ function instantsAfter(recurrence: Recurrence, from: number, now: number, count:
   return found
 }
 
-function countUpTo(recurrence: Recurrence, first: number, now: number): number {
+function countOccurrences(recurrence: Recurrence, first: number, now: number): number {
   let count = 1
   for (let at = recurrence.next(first); at !== undefined && at <= now; at = recurrence.next(at)) {
     if (++count >= MISSED_COUNT_MAX) break

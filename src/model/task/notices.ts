@@ -7,7 +7,7 @@
 import { ByteWriter } from '../../lib/bytes.ts'
 import { NOTICE_MARK } from '../../lib/hash.ts'
 import { type Definition, type ParentRun, writeDefinition } from './definition.ts'
-import { callerOf, hashText } from './derived-ids.ts'
+import { callerIdOfRun, hashText } from './derived-ids.ts'
 import type { Skip } from './schedule/schedule.ts'
 
 /**
@@ -19,7 +19,7 @@ import type { Skip } from './schedule/schedule.ts'
  * - `inherit`: restores a user's change that a merge discarded (inheritance.ts).
  * - `inquiry`: a parent asks a child to resend its outcome.
  */
-const NAMES = {
+const NOTICE_NAMES = {
   child: '/child',
   cancel: '/cancel',
   sweep: '/sweep',
@@ -71,7 +71,7 @@ export interface InheritanceNotice extends ChildNotice, InheritanceContext {
 }
 
 export function isInheritance({ name }: Pick<Definition, 'name'>): boolean {
-  return name === NAMES.inherit
+  return name === NOTICE_NAMES.inherit
 }
 
 /** Encodes an `inherit` notice. Older releases read it as a child outcome for a nonexistent run, and discard it. */
@@ -93,7 +93,7 @@ export interface InquiryNotice extends ChildNotice {
 }
 
 export function isInquiry({ name }: Pick<Definition, 'name'>): boolean {
-  return name === NAMES.inquiry
+  return name === NOTICE_NAMES.inquiry
 }
 
 /**
@@ -120,47 +120,52 @@ export function isNotice({ name }: Pick<Definition, 'name'>): boolean {
 }
 
 export function isCancel({ name }: Pick<Definition, 'name'>): boolean {
-  return name === NAMES.cancel
+  return name === NOTICE_NAMES.cancel
 }
 
 export function isSweep({ name }: Pick<Definition, 'name'>): boolean {
-  return name === NAMES.sweep
+  return name === NOTICE_NAMES.sweep
 }
 
 /**
  * Encodes a notice that deletes the run's result chunks at time `at`. `run.child` is the id of the run's cleanup task.
  * Older releases read the notice as a child outcome for a nonexistent run.
  */
-export function writeSweep(run: Omit<ParentRun, 'life'>, from: string, now: number, at: number): Uint8Array {
-  return writeNotice('sweep', run.task, from, now, { parent: { ...run, life: -1 }, ok: false }, at)
+export function writeSweep(
+  run: Omit<ParentRun, 'life'>,
+  dedupKey: string,
+  now: number,
+  at: number,
+): Uint8Array {
+  return writeNotice('sweep', run.task, dedupKey, now, { parent: { ...run, life: -1 }, ok: false }, at)
 }
 
 /** Extracts the target task's id from the id of a notice. */
-export function targetOf(id: string): string {
+export function noticeTargetOf(id: string): string {
   return id.slice(0, id.indexOf(NOTICE_MARK))
 }
 
 /** Encodes the definition of a notice to `target`. Notices with the same `dedupKey` are delivered only once. */
 export function writeNotice(
-  kind: keyof typeof NAMES,
+  kind: keyof typeof NOTICE_NAMES,
   target: string,
-  from: string,
+  dedupKey: string,
   now: number,
   notice?: ChildNotice,
   at = now,
 ): Uint8Array {
   const out = new ByteWriter(256)
   const input = {
-    id: `${target}${NOTICE_MARK}${hashText(from).slice(0, 20)}`,
+    id: `${target}${NOTICE_MARK}${hashText(dedupKey).slice(0, 20)}`,
     isGenerated: false,
     ifAbsent: true,
     keyTtlMs: 0,
-    name: NAMES[kind],
+    name: NOTICE_NAMES[kind],
     madeAt: Math.floor(now),
     schedule: { kind: 'at', at: Math.floor(at) },
     policyText: '',
     payload: notice === undefined ? undefined : JSON.stringify(notice),
   } as const
-  writeDefinition(out, input, callerOf(`${from} ${kind}`), 1)
+  writeDefinition(out, input, callerIdOfRun(`${dedupKey} ${kind}`), 1)
   return out.take()
 }

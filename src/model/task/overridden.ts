@@ -30,7 +30,7 @@ export function conflictWithChange(record: TaskRecord, change: Change): Conflict
 }
 
 /** Detects a conflict between two replicas of a record. Call this before merging them. */
-export function conflictWithCopy(a: TaskRecord, b: TaskRecord): Conflict | undefined {
+export function conflictWithReplica(a: TaskRecord, b: TaskRecord): Conflict | undefined {
   if (a.life !== b.life) return undefined
   const isConcurrent = !a.includes(b.actor, b.definedN) && !b.includes(a.actor, a.definedN)
   return conflictOf(a.cancelled !== b.cancelled, isConcurrent ? [a.definition, b.definition] : [])

@@ -1,6 +1,6 @@
 /** Rules about finished and unfinished tasks that the node, the CLI and the dashboard share. */
 
-import { TASK_ENDS } from './states.ts'
+import { FINAL_TASK_STATES } from './states.ts'
 import type { TaskView } from './views.ts'
 
 /** The default `keyTtl`: how long an ended task is retained for its key, ms. */
@@ -10,7 +10,7 @@ export const KEY_TTL_MS = 86_400_000
  * Returns true for an unfinished one-off task. Triggering such a task runs it twice, because the pending run remains.
  */
 export function isPendingOneShot({ schedule, state }: Pick<TaskView, 'schedule' | 'state'>): boolean {
-  return schedule.kind === 'at' && !TASK_ENDS.includes(state)
+  return schedule.kind === 'at' && !FINAL_TASK_STATES.includes(state)
 }
 
 interface ListFilter {
@@ -22,6 +22,8 @@ interface ListFilter {
 /** Returns true if listings hide the task: it has ended, is not dead, and the filter has no state, tag or key. */
 export function isHiddenAsEnded({ state }: Pick<TaskView, 'state'>, filter: ListFilter): boolean {
   return (
-    state !== 'dead' && TASK_ENDS.includes(state) && (filter.state ?? filter.tag ?? filter.key) === undefined
+    state !== 'dead' &&
+    FINAL_TASK_STATES.includes(state) &&
+    (filter.state ?? filter.tag ?? filter.key) === undefined
   )
 }

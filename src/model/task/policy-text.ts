@@ -8,7 +8,7 @@ import { hash64Hex } from '../../lib/hash.ts'
 
 // --- Tenant. This field comes first in the JSON, so that it can be found without parsing.
 
-const TENANT_HEAD = '{"tenant":"'
+const TENANT_PREFIX = '{"tenant":"'
 
 export const TENANT_LENGTH_MAX = 200
 /** Maximum size of a tenant in UTF-8. */
@@ -19,19 +19,19 @@ export const TENANT_TEXT = `a string of 1 to ${TENANT_LENGTH_MAX} characters wit
 
 export function withTenant(policyText: string, tenant: string): string {
   const rest = policyText === '' || policyText === '{}' ? '}' : `,${policyText.slice(1)}`
-  return `${TENANT_HEAD}${tenant}"${rest}`
+  return `${TENANT_PREFIX}${tenant}"${rest}`
 }
 
 /** Returns the tenant in the policy JSON, or undefined if there is none. */
 export function tenantIn(text: string): string | undefined {
-  if (!text.startsWith(TENANT_HEAD)) return undefined
-  const end = text.indexOf('"', TENANT_HEAD.length)
-  return end < 0 ? undefined : text.slice(TENANT_HEAD.length, end)
+  if (!text.startsWith(TENANT_PREFIX)) return undefined
+  const end = text.indexOf('"', TENANT_PREFIX.length)
+  return end < 0 ? undefined : text.slice(TENANT_PREFIX.length, end)
 }
 
 /** Removes the tenant field from policy JSON that is known to start with this tenant. */
 export function withoutTenant(text: string, tenant: string): string {
-  const rest = text.slice(TENANT_HEAD.length + tenant.length + 1)
+  const rest = text.slice(TENANT_PREFIX.length + tenant.length + 1)
   return `{${rest.startsWith(',') ? rest.slice(1) : rest}`
 }
 
@@ -44,47 +44,49 @@ export const ORIGINS = ['cli', 'http'] as const
 /** How a recurring task was created outside application code: by the CLI (`cli`), or by the HTTP API or dashboard (`http`). */
 export type Origin = (typeof ORIGINS)[number]
 
-const TAIL = new RegExp(`[{,]"origin":"(${ORIGINS.join('|')})"}$`)
+const ORIGIN_SUFFIX = new RegExp(`[{,]"origin":"(${ORIGINS.join('|')})"}$`)
 
 export function withOrigin(policyText: string, origin: Origin): string {
-  return `${openEnd(policyText)}"origin":"${origin}"}`
+  return `${openForAppend(policyText)}"origin":"${origin}"}`
 }
 
 /** Returns the origin, if any. The trace context must already have been removed from the JSON. */
 export function originIn(text: string): Origin | undefined {
-  return text.endsWith('"}') ? (TAIL.exec(text)?.[1] as Origin | undefined) : undefined
+  return text.endsWith('"}') ? (ORIGIN_SUFFIX.exec(text)?.[1] as Origin | undefined) : undefined
 }
 
 export function withoutOrigin(text: string): string {
-  return originIn(text) === undefined ? text : text.replace(TAIL, tail => (tail.startsWith('{') ? '{}' : '}'))
+  return originIn(text) === undefined
+    ? text
+    : text.replace(ORIGIN_SUFFIX, tail => (tail.startsWith('{') ? '{}' : '}'))
 }
 
 // --- Trace context of the call that scheduled the task, as a W3C traceparent. This field comes last in the JSON.
 
-const TRACE_HEAD = '"trace":"'
-const LENGTH = '00-'.length + 32 + '-'.length + 16 + '-'.length + 2
+const TRACE_PREFIX = '"trace":"'
+const TRACEPARENT_LENGTH = '00-'.length + 32 + '-'.length + 16 + '-'.length + 2
 /** The length of the trace field, including its quotes and the closing brace of the JSON. */
-const TAIL_LENGTH = TRACE_HEAD.length + LENGTH + '"}'.length
+const TRACE_SUFFIX_LENGTH = TRACE_PREFIX.length + TRACEPARENT_LENGTH + '"}'.length
 const TRACE = /^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$/
 
 export function withTrace(policyText: string, trace: string): string {
-  return `${openEnd(policyText)}${TRACE_HEAD}${trace}"}`
+  return `${openForAppend(policyText)}${TRACE_PREFIX}${trace}"}`
 }
 
 /** Returns the trace context in the policy JSON, or undefined if there is none. */
 export function traceIn(text: string): string | undefined {
-  if (!text.startsWith(TRACE_HEAD, text.length - TAIL_LENGTH)) return undefined
-  const trace = text.slice(-LENGTH - '"}'.length, -'"}'.length)
+  if (!text.startsWith(TRACE_PREFIX, text.length - TRACE_SUFFIX_LENGTH)) return undefined
+  const trace = text.slice(-TRACEPARENT_LENGTH - '"}'.length, -'"}'.length)
   return TRACE.test(trace) ? trace : undefined
 }
 
 export function withoutTrace(text: string): string {
   if (traceIn(text) === undefined) return text
-  return `${text.slice(0, -TAIL_LENGTH).replace(/,$/, '')}}`
+  return `${text.slice(0, -TRACE_SUFFIX_LENGTH).replace(/,$/, '')}}`
 }
 
 /** Removes the closing brace of the policy JSON, so that another field can be appended. */
-function openEnd(policyText: string): string {
+function openForAppend(policyText: string): string {
   return policyText === '' || policyText === '{}' ? '{' : `${policyText.slice(0, -1)},`
 }
 
@@ -98,7 +100,7 @@ export const LABELS_MAX = 20
 
 /** Returns the label that a process declares automatically, which lets a task target that one process. */
 export function processLabel(worker: string): string {
-  return `${PROCESS}${hash64Hex(worker)}`
+  return `${PROCESS_LABEL_PREFIX}${hash64Hex(worker)}`
 }
 
 /** Strips the label from a queue name. */
@@ -108,20 +110,20 @@ export function handlerOf(queue: string): string {
 }
 
 /** Returns the process label in a queue name, or undefined if the queue does not target a single process. */
-export function processIn(queue: string): string | undefined {
+export function processLabelIn(queue: string): string | undefined {
   const [, label] = queue.split('@')
-  return label?.startsWith(PROCESS) === true ? label : undefined
+  return label?.startsWith(PROCESS_LABEL_PREFIX) === true ? label : undefined
 }
 
-const PROCESS = 'process-'
+const PROCESS_LABEL_PREFIX = 'process-'
 
 /** Validates a queue name (`handler` or `handler@label`) that an HTTP polling worker requests. */
-export function isQueue(name: string, isName: (part: string) => boolean): boolean {
+export function isQueueName(name: string, isName: (part: string) => boolean): boolean {
   const [handler = '', label, ...rest] = name.split('@')
   return isName(handler) && rest.length === 0 && (label === undefined || LABEL_PATTERN.test(label))
 }
 
 /** Builds a queue name. The result is unambiguous, because handler names cannot contain `@`. */
-export function labelled(handler: string, label: string | undefined): string {
+export function queueNameOf(handler: string, label: string | undefined): string {
   return label === undefined ? handler : `${handler}@${label}`
 }

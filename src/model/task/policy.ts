@@ -133,8 +133,11 @@ export const PRECISION_MS: Readonly<Record<Precision, number>> = { high: 100, no
 /** Returns the JSON of the fields that differ from DEFAULT_POLICY, or '' if there are none. */
 export function policyText(policy: Partial<Policy>): string {
   const differing = Object.entries(policy).filter(([field, value]) => {
-    const usual = DEFAULT_POLICY[field as keyof Policy]
-    return value !== usual && (typeof value !== 'object' || JSON.stringify(value) !== JSON.stringify(usual))
+    const defaultValue = DEFAULT_POLICY[field as keyof Policy]
+    return (
+      value !== defaultValue &&
+      (typeof value !== 'object' || JSON.stringify(value) !== JSON.stringify(defaultValue))
+    )
   })
   return differing.length === 0 ? '' : JSON.stringify(Object.fromEntries(differing))
 }

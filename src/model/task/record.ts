@@ -111,7 +111,7 @@ export class TaskRecord<R extends Run = Run> {
   /** The version of the schedule position. Set only if the position arrived before the definition of that version. */
   timesVersion: Version | undefined = undefined
   /** The `closed` watermarks of other versions, retained in case changes to their runs arrive late. */
-  closedBefore: readonly Closed[] = NONE_CLOSED
+  closedBefore: readonly ClosedWatermark[] = NONE_CLOSED
   /** The open runs, and the finished runs above the `closed` watermark, sorted by scheduled time. */
   runs: R[] = []
   /** For a recurring task, the scheduled times of the finished runs whose results are retained, oldest first. */
@@ -129,8 +129,8 @@ export class TaskRecord<R extends Run = Run> {
 
   /** The oldest journal segment with a change that is not yet flushed to the index, or 0 (engine/store/memtable.ts). */
   segment = 0
-  unspilledPrev: TaskRecord<R> | undefined = undefined
-  unspilledNext: TaskRecord<R> | undefined = undefined
+  unflushedPrev: TaskRecord<R> | undefined = undefined
+  unflushedNext: TaskRecord<R> | undefined = undefined
   /** In a mesh, the record's index in its range's list of live or ended records (engine/store/memtable.ts). */
   slot = -1
   /** Set while the record is in the memtable's list of ended records. */
@@ -196,14 +196,14 @@ export class TaskRecord<R extends Run = Run> {
     this.hlc = hlc
     this.actor = actor
     this.definition = definition
-    if (this.closed > NOT_YET) this.#closedOfOther(before, this.closed)
+    if (this.closed > NOT_YET) this.#rememberClosed(before, this.closed)
     this.next = next
     this.fired = 0
     this.closed = NOT_YET
   }
 
-  #closedOfOther(version: Version, closed: number): void {
-    const known = this.closedBefore.find(each => isSame(each.version, version))
+  #rememberClosed(version: Version, closed: number): void {
+    const known = this.closedBefore.find(each => isSameVersion(each.version, version))
     if (known !== undefined && known.closed >= closed) return
     this.closedBefore = [...this.closedBefore.filter(each => each !== known), { version, closed }]
   }
@@ -228,7 +228,7 @@ export class TaskRecord<R extends Run = Run> {
    * True if a manually triggered or manually retried run is still open. An actor may have ended the task without
    * knowing about this run, so the task stays alive until the run finishes.
    */
-  get hasAskedRun(): boolean {
+  get hasOpenRequestedRun(): boolean {
     for (const run of this.runs) if ((run.manual || run.retryRound > 0) && this.isOpen(run)) return true
     return false
   }
@@ -246,7 +246,7 @@ export class TaskRecord<R extends Run = Run> {
     if (run.manual || run.retryRound > 0) return false
     if (version === undefined) return this.timesVersion === undefined && run.instant <= this.closed
     for (const { version: each, closed } of this.closedBefore) {
-      if (isSame(each, version)) return run.instant <= closed
+      if (isSameVersion(each, version)) return run.instant <= closed
     }
     return false
   }
@@ -312,14 +312,14 @@ export class TaskRecord<R extends Run = Run> {
     if (ended.length === 0) return
     // Retain the last run of an ended task, because it determines the task's final state and expiry.
     const last = ended.length === this.runs.length && this.nextAt === NEVER ? this.runs.at(-1) : undefined
-    const stays = (run: R): boolean => run === last || (!run.manual && run.instant > this.closed)
+    const shouldRetain = (run: R): boolean => run === last || (!run.manual && run.instant > this.closed)
     // Also remove runs that only an older version's watermark had closed, because they would now appear open again.
-    this.#keep(run => !ended.includes(run) || (stays(run) && !this.isOpen(run)))
+    this.#retainRuns(run => !ended.includes(run) || (shouldRetain(run) && !this.isOpen(run)))
   }
 
-  #keep(stays: (run: R) => boolean): void {
+  #retainRuns(shouldRetain: (run: R) => boolean): void {
     const before = this.runs
-    this.runs = before.filter(stays)
+    this.runs = before.filter(shouldRetain)
     if (this.runs.length === before.length) return
     // Give removed runs a final state. Otherwise code that still references one could write it, reviving it on
     // replicas.
@@ -331,11 +331,11 @@ export class TaskRecord<R extends Run = Run> {
     if (this.closedBefore.length > 0) return true
     if (this.runs.length === 0) return false
     const last = this.nextAt === NEVER && !this.hasOpenRun ? this.runs.at(-1) : undefined
-    for (const run of this.runs) if (run !== last && this.#mayGo(run)) return true
+    for (const run of this.runs) if (run !== last && this.#canPrune(run)) return true
     return false
   }
 
-  #mayGo(run: R): boolean {
+  #canPrune(run: R): boolean {
     return !this.isOpen(run) && (run.manual || run.instant <= this.closed)
   }
 
@@ -344,9 +344,9 @@ export class TaskRecord<R extends Run = Run> {
    */
   pruneOldest(max: number): void {
     if (this.runs.length <= max) return
-    let over = -max
-    for (const run of this.runs) if (!run.manual && this.#mayGo(run)) over++
-    if (over > 0) this.#keep(run => run.manual || !this.#mayGo(run) || over-- <= 0)
+    let excess = -max
+    for (const run of this.runs) if (!run.manual && this.#canPrune(run)) excess++
+    if (excess > 0) this.#retainRuns(run => run.manual || !this.#canPrune(run) || excess-- <= 0)
   }
 
   /** The time of the next occurrence, or NEVER. */
@@ -361,8 +361,8 @@ export class TaskRecord<R extends Run = Run> {
       if (!this.isOpen(run)) continue
       const isLater = run.state === 'retrying' || run.state === 'waiting'
       // An `inOrder` task keeps its original due time, because later tasks must not start before it ends.
-      const isInPlace = !isLater || this.definition.policy.inOrder === true
-      const at = isInPlace ? run.instant : this.goesOnAt(run)
+      const usesScheduledTime = !isLater || this.definition.policy.inOrder === true
+      const at = usesScheduledTime ? run.instant : this.resumeTimeOf(run)
       if (at < due) due = at
     }
     return due
@@ -373,7 +373,7 @@ export class TaskRecord<R extends Run = Run> {
    * steps are checked as well as `retryAt`, because the awaited event may have arrived at a node that did not know
    * about the wait.
    */
-  goesOnAt({ state, retryAt, startedAt, steps }: Run): number {
+  resumeTimeOf({ state, retryAt, startedAt, steps }: Run): number {
     if (state !== 'waiting') return retryAt
     if (this.paused) return NEVER
     if (steps === undefined) return retryAt
@@ -384,7 +384,7 @@ export class TaskRecord<R extends Run = Run> {
   }
 }
 
-function isSame(a: Version, b: Version): boolean {
+function isSameVersion(a: Version, b: Version): boolean {
   return a.rev === b.rev && a.hlc === b.hlc && a.actor === b.actor
 }
 
@@ -395,7 +395,7 @@ function isSame(a: Version, b: Version): boolean {
  * - `unknown`: this node has lost the epoch, and the next holder may still find the changes committed.
  * - `stalled`: the changes are still waiting to be committed.
  */
-export type Fate = 'committed' | 'void' | 'unknown' | 'stalled'
+export type ProposalOutcome = 'committed' | 'void' | 'unknown' | 'stalled'
 
 /** The period in which this node holds one epoch of a range. */
 export interface Tenure {
@@ -403,10 +403,10 @@ export interface Tenure {
   /**
    * Calls `done` with the outcome of all changes up to the end of this turn. `stalled` is reported only if requested.
    */
-  after(done: (fate: Fate) => void, isImpatient?: boolean): void
+  after(done: (outcome: ProposalOutcome) => void, reportStall?: boolean): void
 }
 
-export interface Closed {
+export interface ClosedWatermark {
   readonly version: Version
   /** Every scheduled occurrence of this version up to this instant has ended. */
   readonly closed: number
@@ -414,7 +414,7 @@ export interface Closed {
 
 // Most records have empty lists, so they share these instances.
 const NO_DOTS: readonly Dot[] = Object.freeze([])
-export const NONE_CLOSED: readonly Closed[] = Object.freeze([])
+export const NONE_CLOSED: readonly ClosedWatermark[] = Object.freeze([])
 const NO_INSTANTS: number[] = []
 
 function listOf<T>(...items: T[]): T[] {

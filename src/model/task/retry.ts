@@ -30,12 +30,12 @@ export function mayRetry(
 
 /** Returns the delay before a retry. `retry` is 0 for the first retry, and `random` is uniform in [0, 1). */
 export function retryDelayMs(policy: RetryPolicy, retry: number, random: () => number): number {
-  const stepMs = retryStepMs(policy, retry)
-  return policy.jitter ? random() * stepMs : stepMs
+  const backoffMs = retryBackoffMs(policy, retry)
+  return policy.jitter ? random() * backoffMs : backoffMs
 }
 
 /** The delay without jitter: the upper bound of {@link retryDelayMs}. */
-export function retryStepMs(policy: RetryPolicy, retry: number): number {
+export function retryBackoffMs(policy: RetryPolicy, retry: number): number {
   if (policy.kind === 'immediate') return 0
   if (policy.kind === 'fixed') return Math.min(policy.baseMs, policy.maxDelayMs)
   // 2 ** 1024 is Infinity, and 0 * Infinity would be NaN.

@@ -29,7 +29,7 @@ export interface StagedItem<T extends Pick<TaskRecord, 'definition'>> {
 /** These handler names cannot collide with user-defined names, which never contain a slash. */
 const NAME = `strict${RESERVED_NAME_SUFFIX}`
 const RECEIPT_NAME = `receipt${RESERVED_NAME_SUFFIX}`
-const ID_HEAD = '~strict-protocol'
+const ID_PREFIX = '~strict-protocol'
 const PART_BYTES_MAX = 256 * 1024
 /** A staged record becomes due after this time, ms. The due loader then finds it, even in a range without other strict work. */
 const DUE_AFTER_MS = 120_000
@@ -42,7 +42,7 @@ export function isStaged({ name }: Pick<Definition, 'name'>): boolean {
 }
 
 export function isStagedId(id: string): boolean {
-  return id.startsWith(ID_HEAD)
+  return id.startsWith(ID_PREFIX)
 }
 
 export function isReceipt({ name }: Pick<Definition, 'name'>): boolean {
@@ -51,7 +51,7 @@ export function isReceipt({ name }: Pick<Definition, 'name'>): boolean {
 
 /** The common prefix of a range's receipts, or of its other staged records. Every id with this prefix hashes to the range. */
 export function stagedPrefix(range: number, ranges: number, kind?: StagedKind): string {
-  const key = `${kind === 'receipt' ? '~strict-receipts' : ID_HEAD}-range-${range}-of-${ranges}`
+  const key = `${kind === 'receipt' ? '~strict-receipts' : ID_PREFIX}-range-${range}-of-${ranges}`
   let anchor = anchors.get(key)
   for (let n = 0; anchor === undefined; n++) {
     if (rangeOf(`${key}-${n}`, ranges) !== range) continue
@@ -115,8 +115,10 @@ export function stagedItems<T extends Pick<TaskRecord, 'definition'>>(
   const byKey = new Map<string, { count: number; found: Array<{ part: number; record: T }> }>()
   for (const record of records) {
     const { id } = record.definition
-    const [itsKind, key = '', part, count] = id.slice(id.indexOf(NOTICE_MARK) + NOTICE_MARK.length).split('.')
-    if (itsKind !== kind) continue
+    const [recordKind, key = '', part, count] = id
+      .slice(id.indexOf(NOTICE_MARK) + NOTICE_MARK.length)
+      .split('.')
+    if (recordKind !== kind) continue
     const item = byKey.get(key) ?? { count: Number(count), found: [] }
     item.found.push({ part: Number(part), record })
     byKey.set(key, item)

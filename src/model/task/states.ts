@@ -33,7 +33,7 @@ export const TASK_STATES = [
  */
 export type TaskState = (typeof TASK_STATES)[number]
 /** The final task states. Such a task is retained only to deduplicate its key or to allow a manual retry. */
-export const TASK_ENDS: readonly TaskState[] = ['completed', 'cancelled', 'missed', 'dead']
+export const FINAL_TASK_STATES: readonly TaskState[] = ['completed', 'cancelled', 'missed', 'dead']
 
 /** All values of {@link RunState}. */
 export const RUN_STATES = [
@@ -69,7 +69,7 @@ export type RunEnd = (typeof RUN_ENDS)[number]
 export const FAILURES_MAX = 20
 
 /** The states that may follow each state of a run. A user may start `failed` and `unknown` runs again. */
-const RUN_NEXT: Readonly<Record<RunState, readonly RunState[]>> = {
+const RUN_TRANSITIONS: Readonly<Record<RunState, readonly RunState[]>> = {
   queued: ['running', 'cancelled', 'missed', 'skipped'],
   running: ['queued', 'retrying', 'waiting', 'completed', 'failed', 'cancelled', 'unknown'],
   waiting: ['queued', 'retrying', 'failed', 'cancelled', 'skipped'],
@@ -86,20 +86,20 @@ export function isRunEnd(state: RunState): state is RunEnd {
   return state !== 'queued' && state !== 'running' && state !== 'retrying' && state !== 'waiting'
 }
 
-function canFollow(from: RunState, to: RunState): boolean {
-  return RUN_NEXT[from].includes(to)
+function canTransition(from: RunState, to: RunState): boolean {
+  return RUN_TRANSITIONS[from].includes(to)
 }
 
 /** Asserts that a transition made by the engine is legal. An illegal transition is a bug. */
-export function checkMove(from: RunState, to: RunState): void {
+export function assertTransition(from: RunState, to: RunState): void {
   // The `if` avoids building the message on the hot path.
-  if (!canFollow(from, to)) invariant(false, `a run may not go from ${from} to ${to}`)
+  if (!canTransition(from, to)) invariant(false, `a run may not go from ${from} to ${to}`)
 }
 
 /** Throws CONFLICT if a transition that a user requested is illegal. */
-export function checkRequestedMove(runId: string, from: RunState, to: RunState): void {
-  if (!canFollow(from, to)) {
-    const allowed = RUN_STATES.filter(state => canFollow(state, to)).join(', ')
+export function checkRequestedTransition(runId: string, from: RunState, to: RunState): void {
+  if (!canTransition(from, to)) {
+    const allowed = RUN_STATES.filter(state => canTransition(state, to)).join(', ')
     throw new CarillonError(
       'CONFLICT',
       `Run ${runId} cannot become ${to}, because it is ${from}. The run must be in one of these states: ${allowed}.`,

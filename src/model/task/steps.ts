@@ -13,22 +13,22 @@
 
 import type { ByteReader, ByteWriter } from '../../lib/bytes.ts'
 import {
+  awaitedChildrenOf,
   compareEntries,
   jsonBody,
   NO_BODY,
+  parseEntryBody,
   readEntries,
   STEP_NAMES_MAX,
   STEPS_BYTES_MAX,
   STEPS_MAX,
   type StepEntry,
   type StepKind,
-  valueIn,
-  wantedOf,
   writeEntries,
 } from './steps/entries.ts'
 import { groupOfChild, nameOfKey } from './steps/keys.ts'
-import { MATCHING, NOTE, noted, noteOf } from './steps/notes.ts'
-import { bytesOfBody, isInPieces } from './steps/pieces.ts'
+import { CALL_NOTE_PREFIX, NOTE, noteEntry, noteOf } from './steps/notes.ts'
+import { bytesOfBody, isChunked } from './steps/pieces.ts'
 import { consumedNote, hasReceipt, RETAINED_BYTES_MAX, Receipts, receiptOf } from './steps/receipts.ts'
 
 const NEVER = Number.POSITIVE_INFINITY
@@ -38,13 +38,13 @@ const ENTRY_BYTES = 16
  * How many consumed messages are remembered in addition to those of the latest restart. With a lower value, more
  * messages would be delivered twice after a long network partition.
  */
-const RECEIVED_MAX = 256
+const RETIRED_MESSAGES_MAX = 256
 /** Limits for the summary of a finished run: the number of entries, and the size of each included result. */
-const SHOWN_MAX = 100
-const SHOWN_BYTES_MAX = 256
+const SUMMARY_ENTRIES_MAX = 100
+const SUMMARY_BODY_BYTES_MAX = 256
 
 /** How many child tasks of one `run.all()` call have ended, and how many of those have failed. */
-interface Ends {
+interface ChildCounts {
   ended: number
   failed: number
 }
@@ -59,28 +59,28 @@ interface Inbox {
 export class Steps {
   generation = 0
   /** The original start time (epoch ms) of an attempt that has been suspended in a wait, or 0. Not persisted. */
-  enteredAt = 0
+  attemptStartedAt = 0
   /** The remaining timeout of a suspended attempt. Undefined means the full timeout. Not persisted. */
   timeoutLeftMs: number | undefined
   /** The approximate size of all entries in the task record, excluding bodies that are stored as chunks. */
   recordBytes = 0
   /** The number of entries whose bodies are stored as chunks. */
-  inPiecesCount = 0
+  chunkedCount = 0
   /** The number of messages and child task outcomes. */
-  cameCount = 0
+  incomingCount = 0
   /** Running totals that are checked against the per-run limits. */
   #count = 0
   #bytes = 0
   #nameLength = 0
   readonly #entries = new Map<string, StepEntry>()
   /** Entries that have not been written to the journal yet. */
-  #unsaid: StepEntry[] = []
+  #unjournaled: StepEntry[] = []
   /** The highest `order` among the entries. */
   #order = 0
   // These indexes avoid scanning all entries for each step or message. They are created lazily, as most runs need none.
   #open: Map<string, StepEntry> | undefined
   #inboxes: Map<string, Inbox> | undefined
-  #ends: Map<string, Ends> | undefined
+  #childCounts: Map<string, ChildCounts> | undefined
   #receipts: Receipts | undefined
   /** The receipts of the messages that were consumed before the surviving restart. Undefined if that restart has not listed them. */
   #consumedBefore: ReadonlySet<number> | undefined
@@ -117,7 +117,7 @@ export class Steps {
   /**
    * Describes the limit that `count` more entries of `bytes` total size would exceed. Returns undefined if they fit.
    */
-  lack(count: number, bytes: number): string | undefined {
+  exceededLimit(count: number, bytes: number): string | undefined {
     if (this.#count + count > STEPS_MAX)
       return `${this.#count} steps and messages (the limit is ${STEPS_MAX})`
     if (this.#bytes + bytes > STEPS_BYTES_MAX)
@@ -139,26 +139,26 @@ export class Steps {
   /** Merges an entry that this node created, and includes it in the next journaled change. */
   add(entry: StepEntry): boolean {
     const isNew = this.take(entry)
-    if (isNew) this.#unsaid.push(entry)
+    if (isNew) this.#unjournaled.push(entry)
     return isNew
   }
 
   /** On a worker, replaces an entry's chunk reference with the fetched body. */
-  fill({ kind, key, body }: StepEntry): void {
+  setFetchedBody({ kind, key, body }: StepEntry): void {
     const known = this.get(kind, key)
-    if (known !== undefined && isInPieces(known)) this.#set(idOf(kind, key), { ...known, body }, known)
+    if (known !== undefined && isChunked(known)) this.#set(idOf(kind, key), { ...known, body }, known)
   }
 
   #set(id: string, entry: StepEntry, known: StepEntry | undefined): void {
-    if (known !== undefined) this.#sum(known, -1)
+    if (known !== undefined) this.#updateTotals(known, -1)
     this.#entries.set(id, entry)
-    this.#sum(entry, 1)
+    this.#updateTotals(entry, 1)
     const { kind, key, state, order } = entry
     if (order > this.#order) this.#order = order
     this.#readyAt = undefined
     if (kind === 'wait') this.#trackReceipt(entry, known)
     if (kind === 'begin' && this.generation > 0) this.#trackRestart()
-    if (this.#isPending(entry)) this.#post(nameOfKey(key), entry)
+    if (this.#isPending(entry)) this.#enqueueMessage(nameOfKey(key), entry)
     else if (state !== 'open') this.#open?.delete(id)
     else {
       this.#open ??= new Map()
@@ -166,13 +166,13 @@ export class Steps {
     }
   }
 
-  #sum(entry: StepEntry, sign: 1 | -1): void {
+  #updateTotals(entry: StepEntry, sign: 1 | -1): void {
     const { kind, key, state, body } = entry
     this.recordBytes += sign * (ENTRY_BYTES + key.length + body.length)
-    if (isInPieces(entry)) this.inPiecesCount += sign
-    if (kind === 'message' || kind === 'child') this.cameCount += sign
+    if (isChunked(entry)) this.chunkedCount += sign
+    if (kind === 'message' || kind === 'child') this.incomingCount += sign
     if (kind === 'child') {
-      const ends = this.#endsOf(groupOfChild(key))
+      const ends = this.#childCountsOf(groupOfChild(key))
       ends.ended += sign
       if (state === 'failed') ends.failed += sign
     }
@@ -183,16 +183,16 @@ export class Steps {
     this.#nameLength += sign * key.length
   }
 
-  #endsOf(all: string): Ends {
-    this.#ends ??= new Map()
-    const ends = this.#ends.get(all) ?? { ended: 0, failed: 0 }
-    this.#ends.set(all, ends)
+  #childCountsOf(all: string): ChildCounts {
+    this.#childCounts ??= new Map()
+    const ends = this.#childCounts.get(all) ?? { ended: 0, failed: 0 }
+    this.#childCounts.set(all, ends)
     return ends
   }
 
   /** Returns the counts of ended and failed child tasks for the `run.all()` call with this key. */
-  childrenOf(all: string): Readonly<Ends> {
-    return { ended: 0, failed: 0, ...this.#ends?.get(all) }
+  childrenOf(all: string): Readonly<ChildCounts> {
+    return { ended: 0, failed: 0, ...this.#childCounts?.get(all) }
   }
 
   // --- messages
@@ -206,7 +206,8 @@ export class Steps {
     }
     if (!isReplacement || replaced.ms === wait.ms) return
     for (const entry of this.values())
-      if (entry.ms === replaced.ms && this.#isPending(entry)) this.#post(nameOfKey(entry.key), entry)
+      if (entry.ms === replaced.ms && this.#isPending(entry))
+        this.#enqueueMessage(nameOfKey(entry.key), entry)
   }
 
   #trackRestart(): void {
@@ -215,7 +216,7 @@ export class Steps {
     this.#consumedBefore = receipts && new Set(receipts)
     if (receipts === undefined) return
     for (const entry of this.values())
-      if (isForgotten(entry) && this.#isPending(entry)) this.#post(nameOfKey(entry.key), entry)
+      if (isRetiredMessage(entry) && this.#isPending(entry)) this.#enqueueMessage(nameOfKey(entry.key), entry)
   }
 
   /** Returns true if the message was consumed only before a restart that then lost a merge. */
@@ -228,13 +229,13 @@ export class Steps {
   /** Returns true if the entry is a message that no wait has consumed. */
   #isPending(entry: StepEntry): boolean {
     if (entry.kind !== 'message') return false
-    if (isForgotten(entry)) return this.#isOrphaned(entry)
+    if (isRetiredMessage(entry)) return this.#isOrphaned(entry)
     return entry.state === 'open' || (hasReceipt(entry) && this.#receipts?.isConsumed(entry) !== true)
   }
 
   /** The entry as a handler sees it: with the rules of steps/receipts.ts applied, and without its receipt. */
   resolved(entry: StepEntry): StepEntry {
-    if (isForgotten(entry))
+    if (isRetiredMessage(entry))
       return this.#isOrphaned(entry) ? { ...entry, state: 'open', tries: 0, ms: 0 } : entry
     if (!hasReceipt(entry)) return entry
     if (this.#isPending(entry)) return { ...entry, state: 'open', ms: 0 }
@@ -242,7 +243,7 @@ export class Steps {
     return isDuplicate ? { ...entry, state: 'failed', ms: 0, body: NO_BODY } : { ...entry, ms: 0 }
   }
 
-  #post(name: string, message: StepEntry): void {
+  #enqueueMessage(name: string, message: StepEntry): void {
     this.#inboxes ??= new Map()
     const inbox = this.#inboxes.get(name) ?? { messages: [], next: 0, isSorted: true }
     this.#inboxes.set(name, inbox)
@@ -266,7 +267,7 @@ export class Steps {
   }
 
   /** Yields the entries that arrived from outside the run, which are messages and child task outcomes. */
-  *came(): Generator<StepEntry> {
+  *incomingEntries(): Generator<StepEntry> {
     for (const entry of this.values())
       if (entry.kind === 'message' || entry.kind === 'child') yield this.resolved(entry)
   }
@@ -281,8 +282,8 @@ export class Steps {
   // --- waiting
 
   /** Clears the timing state of a finished attempt, so that the next attempt gets a new start time and full timeout. */
-  leave(): void {
-    this.enteredAt = 0
+  endAttempt(): void {
+    this.attemptStartedAt = 0
     this.timeoutLeftMs = undefined
   }
 
@@ -295,15 +296,15 @@ export class Steps {
    * The earliest time at which an awaited message arrived or awaited child tasks finished. NEVER if neither happened.
    */
   get readyAt(): number {
-    this.#readyAt ??= this.open().reduce((ready, entry) => Math.min(ready, this.#cameAt(entry)), NEVER)
+    this.#readyAt ??= this.open().reduce((ready, entry) => Math.min(ready, this.#arrivalTimeOf(entry)), NEVER)
     return this.#readyAt
   }
 
-  #cameAt(entry: StepEntry): number {
+  #arrivalTimeOf(entry: StepEntry): number {
     const { kind, key } = entry
     if (kind === 'wait') return this.firstMessage(nameOfKey(key))?.at ?? NEVER
     if (kind !== 'all') return NEVER
-    const { count, mode, size = count } = wantedOf(entry)
+    const { count, mode, size = count } = awaitedChildrenOf(entry)
     const { ended, failed } = this.childrenOf(key)
     if (ended < count && (mode !== 'first-failure' || failed === 0)) return NEVER
     let last = 0
@@ -327,74 +328,78 @@ export class Steps {
    * Starts a new generation, which keeps only the given entries and the pending messages. `begin` is the new generation's first entry. It is
    * given if another node may restart the run concurrently.
    */
-  restart(generation: number, kept: readonly StepEntry[] = [], begin?: StepEntry): void {
+  restart(generation: number, retained: readonly StepEntry[] = [], begin?: StepEntry): void {
     const messages = [...this.values()]
       .filter(({ kind }) => kind === 'message')
-      .map(each => (isForgotten(each) ? each : this.resolved(each)))
+      .map(each => (isRetiredMessage(each) ? each : this.resolved(each)))
     const consumed = begin === undefined ? [] : messages.filter(each => !this.#isPending(each))
     const isRetained = (message: StepEntry): boolean =>
-      begin !== undefined && message.body.length <= RETAINED_BYTES_MAX && !isInPieces(message)
+      begin !== undefined && message.body.length <= RETAINED_BYTES_MAX && !isChunked(message)
     const retriedAs = this.get('begin', NOTE.retriedAs)
     this.#clear(generation)
-    for (const entry of kept) this.add(entry)
+    for (const entry of retained) this.add(entry)
     // This note describes the parent, so it applies to every generation of the child.
     if (retriedAs !== undefined) this.add(retriedAs)
     for (const message of messages) {
-      if (isForgotten(message)) this.take(message)
+      if (isRetiredMessage(message)) this.take(message)
       else if (message.state === 'open') this.add(message)
       else this.add({ ...message, tries: generation, body: isRetained(message) ? message.body : NO_BODY })
     }
-    if (begin !== undefined) this.add(noted(this, consumedNote(begin), consumed.map(receiptOf)))
+    if (begin !== undefined) this.add(noteEntry(this, consumedNote(begin), consumed.map(receiptOf)))
     // Write this note even if there are no messages, because another replica may have one.
-    this.add(noted(this, NOTE.received, true))
-    this.#forgetOldest()
+    this.add(noteEntry(this, NOTE.received, true))
+    this.#pruneRetiredMessages()
   }
 
   /**
    * Merges the steps from a change or from another replica. Messages of the lower generation are carried over, unless
    * `laterIncludesEarlier` says that the higher generation has already seen all changes of the lower one.
    */
-  merge(other: Steps, isKnown = false): void {
+  merge(other: Steps, laterIncludesEarlier = false): void {
     const { generation } = this
     if (other.generation === generation) {
       for (const entry of other.values()) this.take(entry)
-      if (generation > 0 && other.get('begin', NOTE.received) !== undefined) this.#forgetOldest()
+      if (generation > 0 && other.get('begin', NOTE.received) !== undefined) this.#pruneRetiredMessages()
       return
     }
     const [former, later] = other.generation < generation ? [other, this] : [this, other]
     // A restart written by an older release does not record which messages were consumed.
-    const isTold = later.get('begin', NOTE.received) !== undefined
-    const left = [...former.values()].flatMap(entry => {
+    const recordsConsumption = later.get('begin', NOTE.received) !== undefined
+    const carriedOver = [...former.values()].flatMap(entry => {
       if (entry.kind !== 'message') return []
-      if (isForgotten(entry)) return [entry]
-      const isThere = entry.state === 'open' || (isTold && entry.body.length > 0)
-      return isThere && !isKnown ? [{ ...entry, state: 'open', ms: 0 } as const] : []
+      if (isRetiredMessage(entry)) return [entry]
+      const isDeliverable = entry.state === 'open' || (recordsConsumption && entry.body.length > 0)
+      return isDeliverable && !laterIncludesEarlier ? [{ ...entry, state: 'open', ms: 0 } as const] : []
     })
     if (later === other) {
       this.#clear(other.generation)
       for (const entry of other.values()) this.take(entry)
     }
-    for (const entry of left) this.take(entry)
-    this.#forgetOldest()
+    for (const entry of carriedOver) this.take(entry)
+    this.#pruneRetiredMessages()
   }
 
-  #forgetOldest(): void {
-    if (this.cameCount <= RECEIVED_MAX) return
-    const earlier = [...this.values()].filter(entry => isForgotten(entry) && entry.tries < this.generation)
-    for (const entry of earlier.sort((a, b) => b.tries - a.tries || byKey(a, b)).slice(RECEIVED_MAX)) {
+  #pruneRetiredMessages(): void {
+    if (this.incomingCount <= RETIRED_MESSAGES_MAX) return
+    const earlier = [...this.values()].filter(
+      entry => isRetiredMessage(entry) && entry.tries < this.generation,
+    )
+    for (const entry of earlier
+      .sort((a, b) => b.tries - a.tries || byKey(a, b))
+      .slice(RETIRED_MESSAGES_MAX)) {
       this.#entries.delete(idOf(entry.kind, entry.key))
-      this.#sum(entry, -1)
+      this.#updateTotals(entry, -1)
     }
   }
 
   #clear(generation: number): void {
-    for (const entry of this.values()) this.#sum(entry, -1)
+    for (const entry of this.values()) this.#updateTotals(entry, -1)
     this.generation = generation
     this.#entries.clear()
-    this.#unsaid = []
+    this.#unjournaled = []
     this.#order = 0
     this.#consumedBefore = undefined
-    this.#open = this.#inboxes = this.#ends = this.#receipts = this.#readyAt = undefined
+    this.#open = this.#inboxes = this.#childCounts = this.#receipts = this.#readyAt = undefined
   }
 
   /** The payload that overrides the task's payload for this run, if any. */
@@ -411,7 +416,7 @@ export class Steps {
   }
 
   /** True if the run has failed permanently and has entered its compensation phase. */
-  get isUndone(): boolean {
+  get isCompensating(): boolean {
     return this.get('failure', '') !== undefined
   }
 
@@ -420,11 +425,11 @@ export class Steps {
     const summary = new Steps()
     summary.generation = this.generation
     for (const entry of this.values()) {
-      if (summary.size >= SHOWN_MAX) break
+      if (summary.size >= SUMMARY_ENTRIES_MAX) break
       if (entry.kind === 'message' || entry.kind === 'child') continue
-      if (entry.kind === 'begin' && entry.key.startsWith(MATCHING)) continue
-      const isSmall = entry.body.length <= SHOWN_BYTES_MAX
-      summary.add(isSmall ? entry : { ...entry, body: shortened(entry) })
+      if (entry.kind === 'begin' && entry.key.startsWith(CALL_NOTE_PREFIX)) continue
+      const isSmall = entry.body.length <= SUMMARY_BODY_BYTES_MAX
+      summary.add(isSmall ? entry : { ...entry, body: summarizeBody(entry) })
     }
     return summary
   }
@@ -439,20 +444,20 @@ export class Steps {
   }
 
   /** Encodes all entries, or only the entries that have not been journaled yet. */
-  write(out: ByteWriter, isWhole: boolean): void {
+  write(out: ByteWriter, withAllEntries: boolean): void {
     out.varuint(this.generation)
-    if (isWhole) writeEntries(out, this.values(), this.size)
-    else writeEntries(out, this.#unsaid, this.#unsaid.length)
+    if (withAllEntries) writeEntries(out, this.values(), this.size)
+    else writeEntries(out, this.#unjournaled, this.#unjournaled.length)
   }
 
   /** Marks all entries as written to the journal. */
-  said(): void {
-    if (this.#unsaid.length > 0) this.#unsaid = []
+  markJournaled(): void {
+    if (this.#unjournaled.length > 0) this.#unjournaled = []
   }
 
   /** Includes all entries in the next journaled change. Used for steps that came from outside this store. */
-  unsay(): void {
-    this.#unsaid = [...this.values()]
+  markUnjournaled(): void {
+    this.#unjournaled = [...this.values()]
   }
 }
 
@@ -464,14 +469,14 @@ export function readSteps(reader: ByteReader): Steps {
 }
 
 /** Returns true for a message that was consumed before a restart. Its `tries` holds the generation of that restart. */
-function isForgotten({ kind, state, tries }: StepEntry): boolean {
+function isRetiredMessage({ kind, state, tries }: StepEntry): boolean {
   return kind === 'message' && state === 'done' && tries > 0
 }
 
 /** Shrinks a large body for the summary. An error keeps its name and a truncated message, and a result is dropped. */
-function shortened({ state, body }: StepEntry): Uint8Array {
+function summarizeBody({ state, body }: StepEntry): Uint8Array {
   if (state !== 'failed') return NO_BODY
-  const { name, message, code } = valueIn(body) as { name: string; message: string; code?: string }
+  const { name, message, code } = parseEntryBody(body) as { name: string; message: string; code?: string }
   return jsonBody({ name: name.slice(0, 50), message: message.slice(0, 150), code })
 }
 

@@ -7,7 +7,7 @@ import { rangePartOf } from '../../lib/id-generator.ts'
 
 const COMMAND_MAX = 120
 /** Matches ids that are hashes of a crontab line, an idempotency key or a request. */
-const HASHED = /^(?:crontab:|reboot:|(?:key|req)-[0-9a-f]{40}$)/
+const HASHED_ID = /^(?:crontab:|reboot:|(?:key|req)-[0-9a-f]{40}$)/
 
 /** Returns the shell command in a payload, or '' if there is none. */
 export function commandOf(payload: unknown): string {
@@ -15,8 +15,8 @@ export function commandOf(payload: unknown): string {
   return typeof command === 'string' ? command : ''
 }
 
-export function isNamed(id: string): boolean {
-  return !HASHED.test(id) && rangePartOf(id) === 0
+export function isUserSuppliedId(id: string): boolean {
+  return !HASHED_ID.test(id) && rangePartOf(id) === 0
 }
 
 export function taskLabel({
@@ -28,7 +28,7 @@ export function taskLabel({
   readonly name: string
   readonly payload: unknown
 }): string {
-  if (isNamed(id)) return id
+  if (isUserSuppliedId(id)) return id
   const command = commandOf(payload)
   if (command === '') return name
   return command.length > COMMAND_MAX ? `${command.slice(0, COMMAND_MAX - 1)}…` : command

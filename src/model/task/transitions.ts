@@ -11,12 +11,12 @@ import type { Update } from './change.ts'
 import type { Definition } from './definition.ts'
 import { NEVER, NO_BYTES, type Run, type TaskRecord } from './record.ts'
 import type { Schedule } from './schedule/schedule.ts'
-import { checkMove, isRunEnd, type RunEnd, type RunState } from './states.ts'
+import { assertTransition, isRunEnd, type RunEnd, type RunState } from './states.ts'
 import { storedStart } from './steps/continuation.ts'
-import { readyForRetry } from './steps/retry.ts'
+import { prepareStepsForRetry } from './steps/retry.ts'
 
 /** Returns true if the task has no open run and no future occurrence. */
-export function isOver(record: TaskRecord): boolean {
+export function isTaskFinished(record: TaskRecord): boolean {
   return record.nextAt === NEVER && !record.hasOpenRun && !(record.paused && record.next !== NEVER)
 }
 
@@ -27,7 +27,7 @@ export function isOver(record: TaskRecord): boolean {
  * for that time, because all definition versions share an occurrence (docs/internals/replication.md, rule 15).
  */
 export function openRun<R extends Run>(record: TaskRecord<R>, run: R, next: number): boolean {
-  passOver(record, run.instant, next)
+  advanceSchedule(record, run.instant, next)
   record.fired++
   for (const each of record.runs) if (each.instant === run.instant && !each.manual) return false
   record.addRun(run)
@@ -36,13 +36,13 @@ export function openRun<R extends Run>(record: TaskRecord<R>, run: R, next: numb
 
 /** Like `openRun`, but for a run that was added to the record before it became due. */
 export function openEarly(record: TaskRecord, run: Run, next: number): void {
-  passOver(record, run.instant, next)
+  advanceSchedule(record, run.instant, next)
   record.fired++
-  move(run, 'queued')
+  setRunState(run, 'queued')
 }
 
 /** Advances the schedule position, so that no more runs are opened for occurrences up to `lastAt`. */
-export function passOver(record: TaskRecord, lastAt: number, next: number): void {
+export function advanceSchedule(record: TaskRecord, lastAt: number, next: number): void {
   record.lastAt = Math.max(record.lastAt, lastAt)
   record.next = next
 }
@@ -56,28 +56,28 @@ export function addManualRun<R extends Run>(record: TaskRecord<R>, run: R): Upda
 // --- attempts
 
 export function startAttempt(run: Run, at: number): void {
-  move(run, 'running')
+  setRunState(run, 'running')
   run.attempt++
-  if (run.steps !== undefined) run.steps.enteredAt ||= storedStart(run.steps, run.attempt)
+  if (run.steps !== undefined) run.steps.attemptStartedAt ||= storedStart(run.steps, run.attempt)
   // An attempt that resumes after a wait keeps its original start time.
-  run.startedAt = run.steps?.enteredAt || at
+  run.startedAt = run.steps?.attemptStartedAt || at
 }
 
 /** Queues the run again, because its retry is due or its attempt was lost. */
 export function requeue(run: Run): void {
-  move(run, 'queued')
+  setRunState(run, 'queued')
 }
 
 /** Requeues a run that a worker returned without starting it. The attempt does not count toward the retry limit. */
-export function returnUnstarted(run: Run, isWritten: boolean): void {
-  move(run, 'queued')
+export function returnUnstarted(run: Run, wasStartJournaled: boolean): void {
+  setRunState(run, 'queued')
   run.attempt--
-  if (isWritten) run.returned++
+  if (wasStartJournaled) run.returned++
 }
 
 /** Records a failed attempt and schedules the next attempt for `retryAt`. */
 export function retryLater<R extends Run>(run: R, retryAt: number, error: Uint8Array): Update<R> {
-  move(run, 'retrying')
+  setRunState(run, 'retrying')
   run.retryAt = retryAt
   run.body = error
   return { times: true, runs: [run] }
@@ -85,14 +85,14 @@ export function retryLater<R extends Run>(run: R, retryAt: number, error: Uint8A
 
 /** Suspends a workflow run. Its handler is replayed at `wakeAt`, or earlier if an awaited event arrives. */
 export function suspend<R extends Run>(run: R, wakeAt: number): Update<R> {
-  move(run, 'waiting')
+  setRunState(run, 'waiting')
   run.retryAt = wakeAt
   return { times: true, runs: [run] }
 }
 
 /** Queues a suspended run. The attempt counter is decremented, so that the run resumes as the same attempt. */
 export function wakeRun(run: Run): void {
-  move(run, 'queued')
+  setRunState(run, 'queued')
   if (run.attempt === 0) return
   run.attempt--
   run.returned++
@@ -102,9 +102,9 @@ export function wakeRun(run: Run): void {
  * Starts a new retry round with a full set of attempts. A workflow resumes after its last step, unless it was
  * compensated.
  */
-export function retryByHand<R extends Run>(record: TaskRecord<R>, run: R): Update<R> {
-  move(run, 'queued')
-  if (run.steps !== undefined) readyForRetry(run.steps)
+export function retryManually<R extends Run>(record: TaskRecord<R>, run: R): Update<R> {
+  setRunState(run, 'queued')
+  if (run.steps !== undefined) prepareStepsForRetry(run.steps)
   run.retryRound++
   run.earlierAttempts = run.attempt
   run.endedAt = 0
@@ -116,7 +116,7 @@ export function retryByHand<R extends Run>(record: TaskRecord<R>, run: R): Updat
 
 /** Puts a run into a final state, with its result or error as `body`. `advanceAfterRun` then updates the task. */
 export function endRun(run: Run, state: RunEnd, at: number, body: Uint8Array): void {
-  move(run, state)
+  setRunState(run, state)
   run.endedAt = at
   run.body = body
 }
@@ -125,14 +125,14 @@ export function endRun(run: Run, state: RunEnd, at: number, body: Uint8Array): v
  * Updates the task after a run has ended. `next` is the next occurrence, or NEVER. The record of a finished task is
  * dropped unless it must be retained. `deadMs` is the retention period of a dead task.
  */
-export function afterEnd<R extends Run>(
+export function advanceAfterRun<R extends Run>(
   record: TaskRecord<R>,
   run: R,
   next: number,
   deadMs: number,
 ): Update<R> {
   record.next = next
-  if (isOver(record)) {
+  if (isTaskFinished(record)) {
     record.expiresAt = expiryOf(record, deadMs)
     if (record.expiresAt === NEVER) return { runs: [run], dropped: true }
   }
@@ -150,7 +150,7 @@ export function cancelTask<R extends Run>(
   makeRun: (instant: number, manual: boolean) => R,
 ): Update<R> & { readonly runs: readonly R[] } {
   const runs = record.runs.filter(run => !isRunEnd(run.state))
-  if (runs.length === 0 && !isOver(record)) {
+  if (runs.length === 0 && !isTaskFinished(record)) {
     const run = makeRun(Number.isFinite(record.nextAt) ? record.nextAt : Math.floor(now), false)
     record.addRun(run)
     runs.push(run)
@@ -158,14 +158,14 @@ export function cancelTask<R extends Run>(
   record.cancel(hlc, actor)
   record.next = NEVER
   for (const run of runs) endRun(run, 'cancelled', now, NO_BYTES)
-  if (runs.length === 0) runs.push(cancelledLike(record.runs.at(-1), now, makeRun))
+  if (runs.length === 0) runs.push(cancelledCopyOf(record.runs.at(-1), now, makeRun))
   return { register: 'cancelled', runs, dropped: true }
 }
 
 /**
  * Returns a cancelled copy of a dead task's last run. The copy distinguishes this generation from the id's next one.
  */
-function cancelledLike<R extends Run>(
+function cancelledCopyOf<R extends Run>(
   last: R | undefined,
   now: number,
   makeRun: (instant: number, manual: boolean) => R,
@@ -211,11 +211,11 @@ export function replaceDefinition(
 }
 
 /** The minimum interval between writes that extend the retention of an exhausted task. */
-const REMEMBERED_MS = 86_400_000
+const RETENTION_REFRESH_MS = 86_400_000
 
 /** Extends the retention of an exhausted task that was scheduled again. Returns undefined if this was done recently. */
-export function remember(record: TaskRecord, now: number, deadMs: number): Update<never> | undefined {
-  if (now - lastScheduledAt(record) < REMEMBERED_MS) return undefined
+export function extendRetention(record: TaskRecord, now: number, deadMs: number): Update<never> | undefined {
+  if (now - lastScheduledAt(record) < RETENTION_REFRESH_MS) return undefined
   // `closed` doubles as the time of this call. This is safe because all runs have ended, and merges keep the maximum.
   record.closed = Math.floor(now)
   record.expiresAt = expiryOf(record, deadMs)
@@ -223,8 +223,8 @@ export function remember(record: TaskRecord, now: number, deadMs: number): Updat
 }
 
 /** Changes the run's state, and asserts that the transition is legal. */
-function move(run: Run, to: RunState): void {
-  checkMove(run.state, to)
+function setRunState(run: Run, to: RunState): void {
+  assertTransition(run.state, to)
   run.state = to
 }
 
@@ -236,7 +236,7 @@ function move(run: Run, to: RunState): void {
 /**
  * How long an exhausted task is retained after its last run or `schedule()` call. A longer period uses more disk space.
  */
-const EXHAUSTED_MS = 366 * 86_400_000
+const EXHAUSTED_RETENTION_MS = 366 * 86_400_000
 
 /**
  * Returns when an ended task's record expires, or NEVER if it is not retained. `deadMs` is the retention of dead tasks.
@@ -246,10 +246,10 @@ export function expiryOf(record: TaskRecord, deadMs: number): number {
   if (last === undefined) return NEVER
   const isDead = last.state === 'failed' || last.state === 'unknown'
   const { keyTtlMs, policy } = record.definition
-  const keptMs = isDead && policy.backfill === undefined ? deadMs : keyTtlMs
+  const retentionMs = isDead && policy.backfill === undefined ? deadMs : keyTtlMs
   const until = Math.max(
-    keptMs > 0 ? last.endedAt + keptMs : 0,
-    isExhausted(record) ? lastScheduledAt(record) + EXHAUSTED_MS : 0,
+    retentionMs > 0 ? last.endedAt + retentionMs : 0,
+    isExhausted(record) ? lastScheduledAt(record) + EXHAUSTED_RETENTION_MS : 0,
   )
   return until > 0 ? until : NEVER
 }
@@ -258,11 +258,11 @@ export function expiryOf(record: TaskRecord, deadMs: number): number {
 export function isExhausted(record: TaskRecord): boolean {
   const { definition } = record
   if (!definition.recurring || definition.isGenerated || definition.keyTtlMs > 0) return false
-  return record.fired >= maxOf(definition.schedule) && !record.cancelled
+  return record.fired >= maxOccurrencesOf(definition.schedule) && !record.cancelled
 }
 
 /** Returns true if the record exists only to remember that `max` was reached. Only `schedule()` can see such a task. */
-export function isOnlyRemembered(record: TaskRecord): boolean {
+export function isExhaustedTombstone(record: TaskRecord): boolean {
   if (record.nextAt !== NEVER || !isExhausted(record) || record.hasOpenRun) return false
   const last = record.runs.at(-1)?.state
   return last !== 'failed' && last !== 'unknown'
@@ -277,11 +277,12 @@ function lastScheduledAt(record: TaskRecord): number {
  * Returns the occurrence count to carry over to a new definition. It carries over only if both definitions have a
  * `max`.
  */
-export function firedUnder(record: TaskRecord, { recurring, schedule }: Definition): number {
-  const isCounted = recurring && maxOf(record.definition.schedule) < NEVER && maxOf(schedule) < NEVER
+export function carriedOccurrenceCount(record: TaskRecord, { recurring, schedule }: Definition): number {
+  const isCounted =
+    recurring && maxOccurrencesOf(record.definition.schedule) < NEVER && maxOccurrencesOf(schedule) < NEVER
   return isCounted ? record.fired : 0
 }
 
-export function maxOf(schedule: Schedule): number {
+export function maxOccurrencesOf(schedule: Schedule): number {
   return schedule.kind === 'at' ? 1 : (schedule.max ?? NEVER)
 }

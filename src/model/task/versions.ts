@@ -47,8 +47,8 @@ export const START_PREFIX_BYTES = 4
 /** A store's table of known actors, which maps between start ids and local actor numbers. */
 export class Actors implements ActorCodec {
   readonly #startIds: Uint8Array[] = []
-  readonly #texts: string[] = []
-  readonly #byText = new Map<string, number>()
+  readonly #hexIds: string[] = []
+  readonly #byHexId = new Map<string, number>()
   /** Actors by the last four bytes of their start id, so that most lookups need not build a hex string. */
   readonly #byTail = new Map<number, number>()
 
@@ -66,12 +66,12 @@ export class Actors implements ActorCodec {
   /** Returns the number of an actor, and assigns a new number if the actor is unknown. */
   learn(startId: Uint8Array): number {
     const text = hexOf(startId)
-    const known = this.#byText.get(text)
+    const known = this.#byHexId.get(text)
     if (known !== undefined) return known
     const actor = this.#startIds.length
     this.#startIds.push(startId)
-    this.#texts.push(text)
-    this.#byText.set(text, actor)
+    this.#hexIds.push(text)
+    this.#byHexId.set(text, actor)
     this.#byTail.set(tailOf(startId, 0), actor)
     return actor
   }
@@ -101,7 +101,7 @@ export class Actors implements ActorCodec {
 
   /** Returns the actor's start id in hex. */
   nameOf(actor: number): string {
-    const text = this.#texts[actor]
+    const text = this.#hexIds[actor]
     if (text === undefined) throw new RangeError(`there is no actor ${actor}`)
     return text
   }
@@ -114,13 +114,13 @@ export class Actors implements ActorCodec {
     const known = this.#lookUp(reader)
     if (known !== undefined) return known
     const startId = hexOf(reader.bytes(START_ID_BYTES))
-    const actor = this.#byText.get(startId)
+    const actor = this.#byHexId.get(startId)
     if (actor === undefined) throw new CorruptBytes(`unknown actor ${startId}`)
     return actor
   }
 
   compare: CompareActors = (a, b) => {
-    const [one, other] = [this.#texts[a] ?? '', this.#texts[b] ?? '']
+    const [one, other] = [this.#hexIds[a] ?? '', this.#hexIds[b] ?? '']
     return one === other ? 0 : one < other ? -1 : 1
   }
 }
@@ -137,7 +137,7 @@ function tailOf(source: Uint8Array, at: number): number {
 }
 
 /** Encodes actors as local numbers. Use it only for data that never leaves this store. */
-export const BY_NUMBER: ActorCodec = {
+export const LOCAL_ACTOR_CODEC: ActorCodec = {
   write: (out, actor) => out.varuint(actor),
   read: reader => reader.varuint(),
 }
@@ -173,22 +173,22 @@ export function readHlc(reader: ByteReader): number {
 // standalone node, the fence is the claim's position in the current boot's journal. In a mesh, its high bits hold the
 // range's epoch, so it exceeds every fence that was issued before the node joined.
 
-const PER_EPOCH = 2 ** 32
+const FENCES_PER_EPOCH = 2 ** 32
 /** Added to the epoch in a formatted fence, so that mesh fences sort after every standalone boot number. */
-const EPOCHS_FROM = 1_000_000_000
+const EPOCH_TEXT_OFFSET = 1_000_000_000
 
 export function meshFence(epoch: number, n: number): number {
-  return epoch * PER_EPOCH + n
+  return epoch * FENCES_PER_EPOCH + n
 }
 
 /** Returns the epoch in a fence, or 0 if a standalone node issued the fence. */
 export function epochOf(fence: number): number {
-  return Math.floor(fence / PER_EPOCH)
+  return Math.floor(fence / FENCES_PER_EPOCH)
 }
 
 /** Formats a fence for `run.fence`, as a string that sorts in the order in which fences were issued. */
 export function fenceText(fence: number, boot: number): string {
   const epoch = epochOf(fence)
-  const first = epoch > 0 ? EPOCHS_FROM + epoch : boot
-  return `${String(first).padStart(10, '0')}-${String(fence % PER_EPOCH).padStart(16, '0')}`
+  const first = epoch > 0 ? EPOCH_TEXT_OFFSET + epoch : boot
+  return `${String(first).padStart(10, '0')}-${String(fence % FENCES_PER_EPOCH).padStart(16, '0')}`
 }

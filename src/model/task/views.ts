@@ -107,7 +107,7 @@ export interface BackfillView {
 }
 
 /** Returns true if the task has an unfinished run, or may run again without being triggered manually. */
-export function isAhead({ nextAt, open, schedule, state }: TaskView): boolean {
+export function hasPendingRuns({ nextAt, open, schedule, state }: TaskView): boolean {
   return (
     nextAt !== null || open.length > 0 || (isWhen(schedule) && (state === 'scheduled' || state === 'paused'))
   )

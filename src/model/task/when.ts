@@ -21,19 +21,19 @@ export interface WhenOptions {
 type WhenSchedule = EverySchedule & { readonly when: WhenOptions }
 
 /** Maximum dependencies per task, which ensures that their ids fit into the stored schedule. */
-const AWAITED_MAX = 32
+const DEPENDENCIES_MAX = 32
 const YEAR_9999 = Date.UTC(9999, 0, 1)
 /** Maximum number of tasks that the search for a dependency cycle visits. */
-const WALKED_MAX = 1000
+const CYCLE_SEARCH_MAX = 1000
 
 /** Validates the `when` option and converts it to a stored schedule. Throws INVALID. */
 export function storedWhen(when: unknown, id: string | undefined, field: string): EverySchedule {
-  const all = checkedWhen(when, field)
-  if (id !== undefined && all.includes(id)) throw circleError([id, id], field)
+  const all = validateWhen(when, field)
+  if (id !== undefined && all.includes(id)) throw cycleError([id, id], field)
   return { kind: 'every', everyMs: YEAR_9999, from: 'phase', anchor: 0, start: YEAR_9999, when: { all } }
 }
 
-function checkedWhen(when: unknown, field: string): readonly string[] {
+function validateWhen(when: unknown, field: string): readonly string[] {
   const { all, ...others } = (when ?? {}) as { all?: unknown }
   if (Array.isArray(when) || (typeof when === 'string' && /^[A-Za-z]/.test(when)))
     throw invalid(
@@ -50,8 +50,8 @@ function checkedWhen(when: unknown, field: string): readonly string[] {
       others[other as never],
       'this option to be omitted, because `when` supports only `all`',
     )
-  if (!Array.isArray(all) || all.length === 0 || all.length > AWAITED_MAX)
-    throw invalid(`${field}.all`, all, `the ids of 1 to ${AWAITED_MAX} tasks, like ['load', 'rates']`)
+  if (!Array.isArray(all) || all.length === 0 || all.length > DEPENDENCIES_MAX)
+    throw invalid(`${field}.all`, all, `the ids of 1 to ${DEPENDENCIES_MAX} tasks, like ['load', 'rates']`)
   for (const [i, id] of all.entries()) {
     const at = `${field}.all[${i}]`
     if (typeof id?.id === 'string')
@@ -67,7 +67,7 @@ export function isWhen(schedule: Schedule): schedule is WhenSchedule {
 }
 
 /** Returns the ids of the task's dependencies, or undefined if the task does not use `when`. */
-export function awaitedOf(schedule: Schedule): readonly string[] | undefined {
+export function dependencyIdsOf(schedule: Schedule): readonly string[] | undefined {
   return isWhen(schedule) ? schedule.when.all : undefined
 }
 
@@ -81,33 +81,33 @@ export function whenText(all: readonly string[]): string {
 }
 
 /** Returns the shortest dependency cycle through the task, with `id` at both ends, or undefined if none is found. */
-export async function circleOf(
+export async function findDependencyCycle(
   id: string,
-  awaited: (id: string) => Promise<readonly string[] | undefined>,
+  loadDependencies: (id: string) => Promise<readonly string[] | undefined>,
 ): Promise<readonly string[] | undefined> {
   const seen = new Set<string>()
-  for (let ways = [[id]]; ways.length > 0 && seen.size < WALKED_MAX; ) {
-    const lists = await Promise.all(ways.map(way => awaited(way.at(-1) as string)))
+  for (let paths = [[id]]; paths.length > 0 && seen.size < CYCLE_SEARCH_MAX; ) {
+    const lists = await Promise.all(paths.map(path => loadDependencies(path.at(-1) as string)))
     const longer: string[][] = []
-    for (const [i, way] of ways.entries())
+    for (const [i, path] of paths.entries())
       for (const next of lists[i] ?? []) {
-        if (next === id) return [...way, id]
-        if (!seen.has(next)) longer.push([...way, next])
+        if (next === id) return [...path, id]
+        if (!seen.has(next)) longer.push([...path, next])
         seen.add(next)
       }
-    ways = longer
+    paths = longer
   }
   return undefined
 }
 
-export function circleText([id, ...rest]: readonly string[]): string {
+export function cycleText([id, ...rest]: readonly string[]): string {
   return `"${id}" waits for ${rest.map(each => `"${each}"`).join(', which waits for ')}`
 }
 
-export function circleError(circle: readonly string[], field: string): CarillonError {
+export function cycleError(cycle: readonly string[], field: string): CarillonError {
   return new CarillonError(
     'INVALID',
-    `${field} creates a dependency cycle: ${circleText(circle)}. Remove one of these dependencies.`,
+    `${field} creates a dependency cycle: ${cycleText(cycle)}. Remove one of these dependencies.`,
     {
       field,
     },

@@ -36,8 +36,14 @@ import {
 import type { Capability } from './capabilities.ts'
 import { WATCHED_TOPICS_MAX } from './events.ts'
 import type { WireError } from './frame.ts'
-import type { CopiedRuns, NotedRun, NotesText, RunFilter } from './history.ts'
-import { areAsks, areCopies, areGrants, areKept, type PermitsResponse } from './limits.ts'
+import type { CopiedRuns, EncodedNotes, RunFilter, RunNotesReport } from './history.ts'
+import {
+  areClaimedRanges,
+  areGrants,
+  areQuotaRequests,
+  areSharedStarts,
+  type PermitsResponse,
+} from './limits.ts'
 import { type EntryChange, isEntryName, SETTING_NAMES, type SettingName } from './settings.ts'
 
 /** The length of a base64 bitmap of 65,536 ranges. */
@@ -45,52 +51,52 @@ const RANGES_TEXT_MAX = 10_924
 /** The most ids in one `outbox` call. */
 export const OUTBOX_IDS_MAX = 1000
 
-const isText = check<string>(value => typeof value === 'string')
-const isFlag = check<boolean>(value => typeof value === 'boolean')
+const isString = check<string>(value => typeof value === 'string')
+const isBoolean = check<boolean>(value => typeof value === 'boolean')
 const isNumber = check<number>(Number.isFinite)
 const isCount = check<number>(value => Number.isSafeInteger(value) && (value as number) >= 0)
-const isInstant = check<number | string>(value => isNumber(value) || isText(value))
+const isInstant = check<number | string>(value => isNumber(value) || isString(value))
 const isCaller = check<string>(value => /^[0-9a-f]{16}$/.test(String(value)))
 const isRanges = check<string>(
-  text => isText(text) && text.length <= RANGES_TEXT_MAX && /^[A-Za-z0-9+/]*={0,2}$/.test(text),
+  text => isString(text) && text.length <= RANGES_TEXT_MAX && /^[A-Za-z0-9+/]*={0,2}$/.test(text),
 )
 const areTopics = check<readonly string[]>(
-  value => isList(value) && value.length <= WATCHED_TOPICS_MAX && value.every(isText),
+  value => isList(value) && value.length <= WATCHED_TOPICS_MAX && value.every(isString),
 )
 const areOutboxIds = check<readonly string[]>(
-  value => isList(value) && value.length <= OUTBOX_IDS_MAX && value.every(isText),
+  value => isList(value) && value.length <= OUTBOX_IDS_MAX && value.every(isString),
 )
 const isSettingName = check<SettingName>(value => SETTING_NAMES.includes(value as SettingName))
 const isBackupStep = check<BackupStep>(value => BACKUP_STEPS.includes(value as BackupStep))
 const isEntryChange = check<EntryChange>(value => {
   const { entry, value: json, version } = (value ?? {}) as Partial<EntryChange>
-  return isEntryName(entry) && json !== undefined && (version === null || isText(version))
+  return isEntryName(entry) && json !== undefined && (version === null || isString(version))
 })
 /** These two checks are shallow. The contents are validated where they are used. */
 const isObject = <T>(value: unknown): value is T => typeof value === 'object' && value !== null
 const isList = <T>(value: unknown): value is readonly T[] => Array.isArray(value)
-const orNone = <T>(is: Check<T>): Check<T | undefined> => check(value => value === undefined || is(value))
+const optional = <T>(is: Check<T>): Check<T | undefined> => check(value => value === undefined || is(value))
 
-const ID = { id: isText }
+const ID = { id: isString }
 /**
  * Paging fields. `after` is the previous page's cursor. Nodes use `ranges` to limit a query to some of a peer's ranges.
  */
-const PAGE = { after: orNone(isText), limit: isNumber, ranges: orNone(isRanges) }
+const PAGE = { after: optional(isString), limit: isNumber, ranges: optional(isRanges) }
 
 export const CALLS = {
   // --- Changes to one task. `copies` is the number of replicas that have the change. `firm` means that no replica can
   // still start the task.
-  cancel: change({}, answer<Changed & { cancelled: boolean; firm: boolean }>()),
-  pause: change({}, answer<Changed & { paused: boolean; firm: boolean }>()),
-  resume: change({}, answer<Changed & { resumed: boolean }>()),
-  trigger: change({}, answer<Changed & { run: string }>(), { adds: true }),
+  cancel: change({}, answer<ChangeResponse & { cancelled: boolean; firm: boolean }>()),
+  pause: change({}, answer<ChangeResponse & { paused: boolean; firm: boolean }>()),
+  resume: change({}, answer<ChangeResponse & { resumed: boolean }>()),
+  trigger: change({}, answer<ChangeResponse & { run: string }>(), { adds: true }),
   /**
    * `at` is a timestamp, or a date or time string in `tz` or the task's time zone. It defaults to the next occurrence,
    * or to all skips with `undo`.
    */
   skip: change(
-    { at: orNone(isInstant), tz: orNone(isText), undo: orNone(isFlag) },
-    answer<Changed & Skipped & { firm: boolean }>(),
+    { at: optional(isInstant), tz: optional(isString), undo: optional(isBoolean) },
+    answer<ChangeResponse & Skipped & { firm: boolean }>(),
     { adds: true },
   ),
   /**
@@ -98,23 +104,30 @@ export const CALLS = {
    * `from` names the first step to repeat, and `asItIs` ignores stored steps that the handler no longer calls.
    */
   retry: change(
-    { payload: orNone(isText), from: orNone(isText), asItIs: orNone(isFlag) },
-    answer<Changed & { run: string }>(),
+    { payload: optional(isString), from: optional(isString), asItIs: optional(isBoolean) },
+    answer<ChangeResponse & { run: string }>(),
     { adds: true },
   ),
   /** Sends a JSON message to a run. `id` is a task ID or a run ID. */
-  send: change({ name: isText, value: isText }, answer<Changed & { run: string }>(), { adds: true }),
+  send: change({ name: isString, value: isString }, answer<ChangeResponse & { run: string }>(), {
+    adds: true,
+  }),
   /**
    * Restores an exported task (model/task/options/export.ts) from its base64 definition and record. `fired` is the
    * number of occurrences that count towards `max`. The status `known` means that the ID exists and nothing was
    * changed, so the caller schedules the task instead.
    */
   restore: change(
-    { definition: isText, record: orNone(isText), paused: orNone(isFlag), fired: orNone(isCount) },
-    answer<Changed & { status: 'created' | 'replaced' | 'known' }>(),
+    {
+      definition: isString,
+      record: optional(isString),
+      paused: optional(isBoolean),
+      fired: optional(isCount),
+    },
+    answer<ChangeResponse & { status: 'created' | 'replaced' | 'known' }>(),
   ),
   /** Gives a restored task its pending messages from a backup. */
-  'restore-inbox': change({ inbox: isObject<Inbox> }, answer<Changed>()),
+  'restore-inbox': change({ inbox: isObject<Inbox> }, answer<ChangeResponse>()),
   /**
    * Runs past occurrences of a recurring task (engine/requests/backfill.ts). Strings are parsed in the task's time
    * zone.
@@ -122,53 +135,53 @@ export const CALLS = {
   backfill: change(
     {
       since: isInstant,
-      until: orNone(isInstant),
+      until: optional(isInstant),
       concurrency: isCount,
-      key: orNone(isText),
-      dryRun: orNone(isFlag),
+      key: optional(isString),
+      dryRun: optional(isBoolean),
     },
     answer<BackfillView>(),
   ),
 
   // --- Queries about one task.
-  task: question({}, answer<{ task: TaskView | null }>()),
+  task: query({}, answer<{ task: TaskView | null }>()),
   /** Returns a task's unfinished and retained runs, newest first. */
-  runs: question({ limit: isNumber }, answer<{ runs: readonly RunView[] }>()),
+  runs: query({ limit: isNumber }, answer<{ runs: readonly RunView[] }>()),
   /** Waits until the task or run has finished, and returns the run. */
-  result: question({}, answer<{ run: RunView }>(), { waits: 'without limit' }),
+  result: query({}, answer<{ run: RunView }>(), { waits: 'without limit' }),
   /** Like `result`, but returns null instead of waiting. */
-  end: question({}, answer<{ run: RunView | null }>()),
+  end: query({}, answer<{ run: RunView | null }>()),
   /** The lines of run.log, for the task's latest runs or one run id. */
-  logs: question({}, answer<{ logs: RunLog }>()),
+  logs: query({}, answer<{ logs: RunLog }>()),
   /**
    * Explains why the task did or did not run. `at` or a run ID selects the occurrence, which defaults to the latest.
    */
-  explain: question({ at: orNone(isNumber) }, answer<{ explanation: Explanation }>()),
+  explain: query({ at: optional(isNumber) }, answer<{ explanation: Explanation }>()),
   /** Whether that attempt of the run still counts: it has not been taken over, cancelled or ended. */
-  owned: question({ attempt: isCount, fence: orNone(isText) }, answer<{ owned: boolean }>()),
+  owned: query({ attempt: isCount, fence: optional(isString) }, answer<{ owned: boolean }>()),
   /**
    * Returns a run's incoming step entries, such as messages, in base64 (steps.ts), if there are more than `known`. The
    * caller runs the handler but does not own the task.
    */
-  news: question({ known: isCount }, answer<{ news: string | null }>()),
+  news: query({ known: isCount }, answer<{ news: string | null }>()),
   /**
    * The committed state of a detached strict attempt, with its news. `pending`: the owner has not yet applied the change `n` of `actor`, or has
    * not yet processed all reports of the attempt.
    */
-  attempt: question(
-    { fence: isCount, actor: isText, n: isCount },
+  attempt: query(
+    { fence: isCount, actor: isString, n: isCount },
     answer<{ state: 'pending' | 'running' | 'cancelled' | 'over'; news: string | null }>(),
   ),
   /**
    * Steps that an attempt has completed at a former owner, in base64. The first steps include the definition of the run's clean-up. The call is
    * idempotent, so it needs no request id. `pending`: the caller must repeat the call.
    */
-  'remote-steps': question(
-    { life: isCount, strict: isFlag, steps: isText, cleanUp: orNone(isText) },
+  'remote-steps': query(
+    { life: isCount, strict: isBoolean, steps: isString, cleanUp: optional(isString) },
     answer<{ state: 'pending' | 'running' | 'cancelled' | 'over' }>(),
   ),
   /** The strict follow-ups among `ids` that the range of `id` may still deliver. */
-  outbox: question({ ids: areOutboxIds }, answer<{ ids: readonly string[] }>()),
+  outbox: query({ ids: areOutboxIds }, answer<{ ids: readonly string[] }>()),
 
   // --- Listings of tasks and runs. `after` is null on the last page.
   /**
@@ -195,90 +208,90 @@ export const CALLS = {
    * Restores all or part of a `copy-history` page from any mesh. Responds once all replicas of its ranges have synced
    * it.
    */
-  'restore-history': listing({ copy: isObject<CopiedRuns>, ranges: PAGE.ranges }, answer<Nothing>()),
+  'restore-history': listing({ copy: isObject<CopiedRuns>, ranges: PAGE.ranges }, answer<EmptyResponse>()),
 
   // --- Backups (engine/requests/backup-cut.ts). `backup` is the ID that `backup-open` returned.
   'backup-open': listing({}, answer<BackupCut>()),
-  'backup-read': ofNode(
-    { backup: isText, node: isText, after: PAGE.after, piece: orNone(isText) },
+  'backup-read': nodeCall(
+    { backup: isString, node: isString, after: PAGE.after, piece: optional(isString) },
     answer<BackupPage>(),
   ),
-  'backup-close': ofNode({ backup: isText }, answer<Nothing>()),
+  'backup-close': nodeCall({ backup: isString }, answer<EmptyResponse>()),
   /** Sent by the coordinating node to each live node. */
-  'backup-step': ofNode(
-    { backup: isText, step: isBackupStep },
+  'backup-step': nodeCall(
+    { backup: isString, step: isBackupStep },
     answer<{ snapshot?: Omit<NodeSnapshot, 'node'> }>(),
   ),
 
   // --- Shared settings (settings.ts). `known` is the hash of the caller's copy. The response is null if that copy is
   // current.
   /** Reads a setting by the ID of its hidden task. */
-  setting: question({ known: orNone(isText) }, answer<{ setting: string | null }>()),
+  setting: query({ known: optional(isString) }, answer<{ setting: string | null }>()),
   /**
    * Changes one entry, or merges the serialized setting `joins` into the owner's copy. Returns the entry's new version,
    * or null if it does not exist.
    */
   'change-setting': change(
-    { change: orNone(isEntryChange), joins: orNone(isText) },
+    { change: optional(isEntryChange), joins: optional(isString) },
     answer<{ version: string | null }>(),
   ),
   /** Waits until the setting differs from `known`. */
-  'watch-setting': ofNode(
-    { name: isSettingName, known: orNone(isText), waitMs: isNumber },
+  'watch-setting': nodeCall(
+    { name: isSettingName, known: optional(isString), waitMs: isNumber },
     answer<{ setting: string | null }>(),
     { waits: 'up to waitMs' },
   ),
 
   // --- Calls about the receiving node and its mesh.
   /** With `own`, the status of other nodes is omitted. */
-  status: ofNode({ own: orNone(isFlag) }, answer<{ status: StatusView }>()),
+  status: nodeCall({ own: optional(isBoolean) }, answer<{ status: StatusView }>()),
   /**
    * Waits up to `waitMs` for this node to become ready. `missing` describes what it is waiting for. `isShutOut` means
    * that all other nodes reject it, so waiting will not help.
    */
-  ready: ofNode(
+  ready: nodeCall(
     { waitMs: isNumber },
     answer<{ ready: boolean; missing: string | null; isShutOut: boolean }>(),
   ),
   /** Long-polls for event batches on these topics (events.ts), after the cursor `after`. */
-  watch: ofNode(
-    { topics: areTopics, after: orNone(isText), waitMs: isNumber },
+  watch: nodeCall(
+    { topics: areTopics, after: optional(isString), waitMs: isNumber },
     answer<{ after: string; batches: readonly string[] }>(),
     { waits: 'up to waitMs' },
   ),
   /** Cancels a waiting call. */
-  forget: ofNode({ call: isCount }, answer<Nothing>()),
+  forget: nodeCall({ call: isCount }, answer<EmptyResponse>()),
   /** Returns the addresses of the live members. The list is empty on a standalone node. */
-  peers: ofNode({}, answer<{ addresses: readonly string[] }>()),
+  peers: nodeCall({}, answer<{ addresses: readonly string[] }>()),
   /** Creates a join token for one other node, valid for `ttlMs`. */
-  token: ofNode({ ttlMs: orNone(isNumber) }, answer<{ token: string }>()),
+  token: nodeCall({ ttlMs: optional(isNumber) }, answer<{ token: string }>()),
   /** Returns the owners and replicas of all ranges, or only of the range of `id`. */
-  ring: ofNode({ id: orNone(isText) }, answer<{ ring: RingView }>()),
+  ring: nodeCall({ id: optional(isString) }, answer<{ ring: RingView }>()),
   /**
    * Permanently removes unreachable members from the roster. `who` is a store ID or a node ID, and may be abbreviated.
    */
-  'forget-stores': ofNode({ who: isText }, answer<{ forgotten: readonly ForgottenStore[] }>()),
+  'forget-stores': nodeCall({ who: isString }, answer<{ forgotten: readonly ForgottenStore[] }>()),
   /** Stops all nodes from starting runs for `forMs`. */
-  freeze: ofNode({ forMs: isNumber, why: orNone(isText) }, answer<{ freeze: FreezeView }>()),
-  thaw: ofNode({}, answer<Thawed>()),
+  freeze: nodeCall({ forMs: isNumber, why: optional(isString) }, answer<{ freeze: FreezeView }>()),
+  thaw: nodeCall({}, answer<Thawed>()),
   /** Collects the progress of the freeze from all nodes. */
-  frozen: ofNode({}, answer<FreezeProgress>()),
+  frozen: nodeCall({}, answer<FreezeProgress>()),
   /** Clients of version 0.3.0 ask for the members older than that version. The list is empty, because such members are rejected. */
-  older: ofNode({}, answer<{ nodes: readonly string[] }>()),
+  older: nodeCall({}, answer<{ nodes: readonly string[] }>()),
   /** Begins to leave the mesh, or reports the progress. */
-  drain: ofNode({}, answer<{ drain: DrainView }>(), { isLocal: true }),
+  drain: nodeCall({}, answer<{ drain: DrainView }>(), { isLocal: true }),
   /** Restarts the Raft group from this member after a majority of the voters was lost. */
-  recover: ofNode({}, answer<{ missed: readonly string[] }>(), { isLocal: true }),
+  recover: nodeCall({}, answer<{ missed: readonly string[] }>(), { isLocal: true }),
   /**
    * Stops accepting and starting work, waits up to `graceMs` for running attempts, aborts the rest, syncs and closes.
    */
-  close: ofNode({ graceMs: isNumber }, answer<Nothing>(), { isLocal: true }),
+  close: nodeCall({ graceMs: isNumber }, answer<EmptyResponse>(), { isLocal: true }),
 
   // --- Calls between nodes.
   /**
    * Returns the node's wall clock in epoch ms and its display name. `group` is null until the node belongs to a mesh.
    */
-  clock: ofNode(
+  clock: nodeCall(
     {},
     answer<{
       now: number
@@ -292,27 +305,33 @@ export const CALLS = {
     }>(),
   ),
   /** Sends the caller's freeze state, and returns the receiver's state after merging. */
-  'freeze-state': ofNode({ state: orNone(isFreezeState) }, answer<NodeFreeze>()),
+  'freeze-state': nodeCall({ state: optional(isFreezeState) }, answer<NodeFreeze>()),
   /** Returns what this node knows about a task. The task's owner sends this call. */
-  known: ofNode(ID, answer<KnownTask>()),
+  known: nodeCall(ID, answer<KnownTask>()),
   /** Returns this node's attempt notes for one occurrence. The task's owner sends this call. */
-  noted: ofNode({ ...ID, at: isNumber }, answer<NotedRun>()),
+  noted: nodeCall({ ...ID, at: isNumber }, answer<RunNotesReport>()),
   /** Returns a page of these ranges' run history, for a replica that has copied their tasks. */
-  'past-runs': ofNode({ ranges: isRanges, since: isNumber, after: PAGE.after }, answer<CopiedRuns>()),
+  'past-runs': nodeCall({ ranges: isRanges, since: isNumber, after: PAGE.after }, answer<CopiedRuns>()),
   /** Sends attempt notes and unjournaled runs to another replica, in base64. */
-  'run-notes': ofNode(
-    { notes: isList<NotesText>, runs: isList<CopiedRuns['runs'][number]> },
-    answer<Nothing>(),
+  'run-notes': nodeCall(
+    { notes: isList<EncodedNotes>, runs: isList<CopiedRuns['runs'][number]> },
+    answer<EmptyResponse>(),
   ),
   /** The fields are those of PermitsRequest (limits.ts). */
-  permits: ofNode(
-    { from: isText, asks: areAsks, grants: areGrants, keeps: areKept, copies: areCopies },
+  permits: nodeCall(
+    {
+      from: isString,
+      asks: areQuotaRequests,
+      grants: areGrants,
+      keeps: areClaimedRanges,
+      copies: areSharedStarts,
+    },
     answer<PermitsResponse>(),
   ),
 }
 
-type Changed = { id: string; copies: number }
-type Nothing = Record<string, never>
+type ChangeResponse = { id: string; copies: number }
+type EmptyResponse = Record<string, never>
 
 export type Method = keyof typeof CALLS
 /** The names of the calls of one kind. */
@@ -325,7 +344,7 @@ export type CallRequest<M extends Method = Method> = {
   [Each in M]: { readonly method: Each } & CallFields<Each> &
     (Each extends MethodOf<'change'> ? ChangeRequest : unknown)
 }[M]
-export type CallAnswers = { [M in Method]: Readonly<(typeof CALLS)[M]['answer']> }
+export type CallResponses = { [M in Method]: Readonly<(typeof CALLS)[M]['answer']> }
 
 /** A call about one task, which the task's owner handles. */
 export type TaskRequest = CallRequest<MethodOf<'change' | 'question'>>
@@ -553,7 +572,7 @@ function change<F extends Checks, A>(
   return { kind: 'change', fields: { ...ID, ...fields }, answer, ...traits }
 }
 
-function question<F extends Checks, A>(
+function query<F extends Checks, A>(
   fields: F,
   answer: A,
   traits?: Traits,
@@ -565,7 +584,7 @@ function listing<F extends Checks, A>(fields: F, answer: A): Call<'listing', F, 
   return { kind: 'listing', fields, answer }
 }
 
-function ofNode<F extends Checks, A>(fields: F, answer: A, traits?: Traits): Call<'node', F, A> {
+function nodeCall<F extends Checks, A>(fields: F, answer: A, traits?: Traits): Call<'node', F, A> {
   return { kind: 'node', fields, answer, ...traits }
 }
 
@@ -579,7 +598,7 @@ export function callOf(method: string): Call | undefined {
 }
 
 /** Decides by method, because any request can contain an `id` but only these kinds have it validated. */
-export function isAboutTask(request: CallRequest): request is TaskRequest {
+export function isTaskRequest(request: CallRequest): request is TaskRequest {
   const kind = callOf(request.method)?.kind
   return kind === 'change' || kind === 'question'
 }
@@ -601,11 +620,11 @@ function check<T>(is: (value: unknown) => boolean): Check<T> {
 const REQUEST_ID: Record<keyof ChangeRequest, Check> = { caller: isCaller, n: isCount, madeAt: isNumber }
 
 /** Validates the field types of a received request. Throws CorruptBytes. */
-export function checkedRequest(value: unknown): CallRequest {
+export function validateRequest(value: unknown): CallRequest {
   if (!isObject<Record<string, unknown>>(value)) throw new CorruptBytes('a call that is no object')
   const request = decodeCall(value)
   const { method } = request
-  if (!isText(method)) throw new CorruptBytes('a call without a method')
+  if (!isString(method)) throw new CorruptBytes('a call without a method')
   const { kind, fields } = callOf(method) ?? {}
   for (const [field, is] of Object.entries({ ...fields, ...(kind === 'change' && REQUEST_ID) }))
     if (!is(request[field])) throw new CorruptBytes(`a call ${method} whose ${field} can not be used`)
@@ -613,14 +632,14 @@ export function checkedRequest(value: unknown): CallRequest {
 }
 
 /** Encodes a set of ranges as a base64 bitmap. */
-export function rangesText(ranges: Iterable<number>): string {
+export function encodeRangeSet(ranges: Iterable<number>): string {
   const bits: number[] = []
   for (const range of ranges) bits[range >> 3] = (bits[range >> 3] ?? 0) | (1 << (range & 7))
   return Buffer.from(Array.from(bits, bit => bit ?? 0)).toString('base64')
 }
 
 /** Decodes a base64 bitmap of ranges. Throws CorruptBytes. */
-export function rangesFrom(text: unknown): Set<number> {
+export function decodeRangeSet(text: unknown): Set<number> {
   if (!isRanges(text)) throw new CorruptBytes('ranges that can not be read')
   const ranges = new Set<number>()
   for (const [i, bits] of Buffer.from(text, 'base64').entries())
@@ -647,15 +666,15 @@ export interface KnownTask {
 }
 
 /** What the other nodes know about a task. */
-export interface KnownElsewhere {
+export interface PeerTaskReports {
   readonly answers: readonly KnownTask[]
   /** True if every node that may know the task has responded. */
   readonly isWhole: boolean
 }
 
 /** The other nodes' attempt notes for a run. */
-export interface NotedElsewhere {
-  readonly answers: readonly NotedRun[]
+export interface PeerRunNotes {
+  readonly answers: readonly RunNotesReport[]
   /** True if every node that may have notes has responded. */
   readonly isWhole: boolean
 }
@@ -701,7 +720,7 @@ export interface FreezeCalls {
   readonly latest: FreezeView | undefined
   /** True if this node has been unable to start runs for a while, because no member has sent it the freeze state. */
   readonly waitsForWord: boolean
-  readonly word: Pick<CallAnswers['clock'], 'freeze'>
+  readonly word: Pick<CallResponses['clock'], 'freeze'>
   freeze(forMs: number, why: string | undefined): Promise<FreezeView>
   thaw(): Promise<Thawed>
   progress(): Promise<FreezeProgress>
@@ -709,7 +728,7 @@ export interface FreezeCalls {
 }
 
 /** The freeze states that the other nodes reported. */
-export interface FreezesElsewhere {
+export interface PeerFreezeStates {
   readonly self: string
   readonly answers: ReadonlyMap<string, NodeFreeze>
 }
@@ -724,7 +743,7 @@ export interface MeshCalls {
   readonly name: string | undefined
   /** All nodes in the roster, live or not. The list is empty until this node joins a mesh. */
   readonly nodes: readonly string[]
-  answer(request: MeshRequest): Promise<CallAnswers[MeshRequest['method']]>
+  answer(request: MeshRequest): Promise<CallResponses[MeshRequest['method']]>
   /** Delivers only the outbox entries with these ids until the returned function is called. */
   holdDeliveries(except: ReadonlySet<string>): (() => void) | undefined
   readonly others: {
@@ -733,13 +752,13 @@ export interface MeshCalls {
     readonly live: readonly string[]
     ask(node: string, request: CallRequest, withinMs: number): Promise<unknown>
     /** Queries the task's current and former replicas. */
-    known(id: string): Promise<KnownElsewhere>
+    known(id: string): Promise<PeerTaskReports>
     /** Queries the task's current and former replicas for their notes on one occurrence. */
-    noted(id: string, at: number): Promise<NotedElsewhere>
+    noted(id: string, at: number): Promise<PeerRunNotes>
     /** Returns the status of the other nodes that respond in time. */
     statuses(): Promise<readonly StatusView[]>
     /** Exchanges the freeze state with every connected node. */
-    freezes(state: FreezeState | undefined): Promise<FreezesElsewhere>
+    freezes(state: FreezeState | undefined): Promise<PeerFreezeStates>
   }
   /** Returns an error if settings cannot be changed here because a majority of the members is unreachable. */
   inSmallerPart(): CarillonError | undefined

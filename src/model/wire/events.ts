@@ -257,27 +257,29 @@ const RUN_TYPES: ReadonlySet<string> = new Set<EventType>([
   ...(['scheduled', 'start', 'retry', 'run', 'step', 'wait', 'go-on'] as const),
 ])
 
-export const RUNS = 'runs'
-export const OTHERS = 'events'
-export const MEMBERS = 'members'
+export const RUNS_TOPIC = 'runs'
+export const EVENTS_TOPIC = 'events'
+export const MEMBERS_TOPIC = 'members'
 
 /** The maximum number of topics in one `watch` request. */
 export const WATCHED_TOPICS_MAX = 100
 
-export function runsOf(name: string): string {
-  return `${RUNS}/${name}`
+export function handlerTopic(name: string): string {
+  return `${RUNS_TOPIC}/${name}`
 }
 
-export function isOfRuns(topic: string): boolean {
-  return topic.startsWith(RUNS)
+export function isRunsTopic(topic: string): boolean {
+  return topic.startsWith(RUNS_TOPIC)
 }
 
 /** Returns the topics that carry all events that match the filter. */
 export function topicsOf({ types = EVENT_TYPES, name, tag }: EventFilter): string[] {
   const topics: string[] = []
-  if (types.some(type => RUN_TYPES.has(type))) topics.push(name === undefined ? RUNS : runsOf(name))
-  if (types.some(type => !RUN_TYPES.has(type) && type !== 'member' && type !== 'gap')) topics.push(OTHERS)
-  if (types.includes('member') && name === undefined && tag === undefined) topics.push(MEMBERS)
+  if (types.some(type => RUN_TYPES.has(type)))
+    topics.push(name === undefined ? RUNS_TOPIC : handlerTopic(name))
+  if (types.some(type => !RUN_TYPES.has(type) && type !== 'member' && type !== 'gap'))
+    topics.push(EVENTS_TOPIC)
+  if (types.includes('member') && name === undefined && tag === undefined) topics.push(MEMBERS_TOPIC)
   return topics
 }
 
@@ -302,7 +304,7 @@ export interface EventBatch {
 }
 
 /** Builds a batch's JSON from serialized events, which omit their `node` field. */
-export function batchText(
+export function serializeBatch(
   { node, start, topic, at, first }: Omit<EventBatch, 'events'>,
   events: readonly string[],
 ): string {
@@ -321,10 +323,11 @@ export function readBatch(text: string): EventBatch {
   const { node, start, topic, at, first, events } = (value ?? {}) as {
     readonly [field in keyof EventBatch]?: unknown
   }
-  const areTexts = [node, start, topic].every(each => typeof each === 'string')
+  const areStrings = [node, start, topic].every(each => typeof each === 'string')
   const areNumbers = Number.isFinite(at) && Number.isSafeInteger(first) && (first as number) >= 0
-  const isRead = areTexts && areNumbers && Array.isArray(events)
-  if (!isRead || !events.every(isEvent)) throw new CorruptBytes('the event batch has an unexpected structure')
+  const isWellFormed = areStrings && areNumbers && Array.isArray(events)
+  if (!isWellFormed || !events.every(isEvent))
+    throw new CorruptBytes('the event batch has an unexpected structure')
   return {
     ...{
       node: node as string,

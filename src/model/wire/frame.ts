@@ -122,7 +122,7 @@ export function wireError(error: unknown): WireError {
 }
 
 /** Rebuilds a CarillonError from its serialized form. */
-export function rebuiltError(error: WireError): CarillonError {
+export function fromWireError(error: WireError): CarillonError {
   return new CarillonError((error.code ?? 'ENGINE_STOPPED') as ErrorCode, error.message, {
     field: error.field,
     owner: error.owner,
@@ -136,11 +136,11 @@ export function readError(text: string): CarillonError {
   for (const field of [error.code, error.field, error.owner])
     if (field !== undefined && typeof field !== 'string')
       throw new CorruptBytes('a refusal that can not be read')
-  return rebuiltError(error as WireError)
+  return fromWireError(error as WireError)
 }
 
 /** Reads a `scheduled` message, starting at its count. `results` is undefined if all tasks were created. */
-export function readScheduled(reader: ByteReader): ScheduledAnswer {
+export function readScheduled(reader: ByteReader): ScheduledResponse {
   const count = reader.varuint()
   const copies = reader.varuint()
   if (count > ITEMS_MAX) throw new CorruptBytes(`${count} items in an answer`)
@@ -160,7 +160,7 @@ export function readScheduled(reader: ByteReader): ScheduledAnswer {
   return { count, copies, results }
 }
 
-interface ScheduledAnswer {
+interface ScheduledResponse {
   readonly count: number
   readonly copies: number
   readonly results: ReadonlyArray<Exclude<ScheduleStatus, 'error'> | CarillonError> | undefined

@@ -23,13 +23,13 @@ export interface RunFilter {
 }
 
 /** What one node knows about a run in addition to the task record. */
-export interface NotedRun {
+export interface RunNotesReport {
   readonly attempts: readonly AttemptView[]
   /** The node that owned the task at the run's scheduled time, or null if that is unknown. */
   readonly ownerThen: string | null
 }
 
-export interface NotesText {
+export interface EncodedNotes {
   readonly range: number
   readonly key: string
   readonly value: string

@@ -12,7 +12,7 @@ export interface LimitKey {
   readonly tenant?: string | undefined
 }
 
-export interface PermitAsk extends LimitKey {
+export interface QuotaRequest extends LimitKey {
   /** The limit as the sender knows it. */
   readonly bound: Bound
   /** The number of concurrency permits that the sender holds, used or not. */
@@ -59,7 +59,7 @@ export interface PermitGrant extends LimitKey {
  * A limit's starts within the last period, as [age in ms, count] pairs by process. They are shared because a new
  * coordinator cannot query dead processes.
  */
-export interface StartsCopy extends LimitKey {
+export interface SharedStarts extends LimitKey {
   readonly periodMs: number
   readonly starts: ReadonlyArray<readonly [process: string, ages: ReadonlyArray<readonly [number, number]>]>
 }
@@ -67,11 +67,11 @@ export interface StartsCopy extends LimitKey {
 export interface PermitsRequest {
   readonly method: 'permits'
   readonly from: string
-  readonly asks: readonly PermitAsk[]
+  readonly asks: readonly QuotaRequest[]
   readonly grants: readonly PermitGrant[]
   /** The ranges whose limits the sender claims to coordinate. Any other owner of these ranges pauses its grants. */
   readonly keeps?: readonly number[] | undefined
-  readonly copies?: readonly StartsCopy[] | undefined
+  readonly copies?: readonly SharedStarts[] | undefined
   /** The sender's incarnation. When it changes, the receiver sends its copies of the recent starts. */
   readonly life?: number | undefined
 }
@@ -89,21 +89,21 @@ const isCount = (value: unknown): boolean => Number.isSafeInteger(value) && (val
 const isKey = ({ handler, tenant }: Partial<LimitKey>): boolean =>
   typeof handler === 'string' && (tenant === undefined || typeof tenant === 'string')
 
-export function areAsks(value: unknown): value is PermitsRequest['asks'] {
-  return Array.isArray(value) && value.length <= PERMITS_MAX && value.every(isAsk)
+export function areQuotaRequests(value: unknown): value is PermitsRequest['asks'] {
+  return Array.isArray(value) && value.length <= PERMITS_MAX && value.every(isQuotaRequest)
 }
 
 export function areGrants(value: unknown): value is PermitsRequest['grants'] {
   return Array.isArray(value) && value.length <= PERMITS_MAX && value.every(isGrant)
 }
 
-export function areKept(value: unknown): value is PermitsRequest['keeps'] {
+export function areClaimedRanges(value: unknown): value is PermitsRequest['keeps'] {
   return value === undefined || (Array.isArray(value) && value.length <= PERMITS_MAX && value.every(isCount))
 }
 
-export function areCopies(value: unknown): value is PermitsRequest['copies'] {
+export function areSharedStarts(value: unknown): value is PermitsRequest['copies'] {
   const isCopy = (each: unknown): boolean => {
-    const copy = (each ?? {}) as Partial<StartsCopy>
+    const copy = (each ?? {}) as Partial<SharedStarts>
     const isOfProcess = (own: unknown): boolean =>
       Array.isArray(own) && typeof own[0] === 'string' && areAges(own[1])
     return (
@@ -113,11 +113,23 @@ export function areCopies(value: unknown): value is PermitsRequest['copies'] {
   return value === undefined || (Array.isArray(value) && value.length <= PERMITS_MAX && value.every(isCopy))
 }
 
-function isAsk(value: unknown): boolean {
-  const ask = (value ?? {}) as Partial<PermitAsk>
-  const { bound, held, wants, starts, back, seen, at, recent = [], begun = [], pending = 0, life = 0 } = ask
+function isQuotaRequest(value: unknown): boolean {
+  const request = (value ?? {}) as Partial<QuotaRequest>
+  const {
+    bound,
+    held,
+    wants,
+    starts,
+    back,
+    seen,
+    at,
+    recent = [],
+    begun = [],
+    pending = 0,
+    life = 0,
+  } = request
   return (
-    isKey(ask) &&
+    isKey(request) &&
     isBound(bound) &&
     [held, wants, starts, back, seen, pending].every(isCount) &&
     [at, life].every(Number.isFinite) &&

@@ -11,7 +11,7 @@ import { JSON_BYTES_MAX, MESSAGE, parseJson } from './frame.ts'
  * Registers a client whose attempts keep running if their engine is lost. The client sends this in its hello, and its
  * gateway node forwards it to the other engines.
  */
-export interface Seat {
+export interface ClientRegistration {
   readonly worker: string
   /** The client's session counter. If two gateways register the client, the higher number is current. */
   readonly session: number
@@ -31,13 +31,13 @@ export interface Seat {
  * - `ended`: finished, although the outcome may not have been delivered.
  * - `returned`: finished as `unstarted` or `waiting`, so a later attempt has the same name.
  */
-export const KEPT_STATES = ['held', 'left', 'ended', 'returned'] as const
-export type KeptState = (typeof KEPT_STATES)[number]
+export const CLIENT_ATTEMPT_STATES = ['held', 'left', 'ended', 'returned'] as const
+export type ClientAttemptState = (typeof CLIENT_ATTEMPT_STATES)[number]
 
 /** An attempt as a client reports it, with its `attemptName` and the client's own number for it. */
-export type KeptAttempt = readonly [name: string, number: number, state: KeptState]
+export type AttemptReportEntry = readonly [name: string, number: number, state: ClientAttemptState]
 
-export interface Question {
+export interface AttemptQuery {
   /** The node that sent the query, or '' for the gateway itself. */
   readonly asker: string
   readonly worker: string
@@ -56,7 +56,11 @@ export interface Resume {
 const NAME_BYTES_MAX = 1024
 
 /** Writes a query, or a response if `attempts` (a JSON array of AttemptReportEntry) is given. */
-export function writeRollCall(out: ByteWriter, { asker, worker, number }: Question, attempts?: string): void {
+export function writeReconciliation(
+  out: ByteWriter,
+  { asker, worker, number }: AttemptQuery,
+  attempts?: string,
+): void {
   out.u8(attempts === undefined ? MESSAGE.rollCall : MESSAGE.kept)
   out.utf8(asker)
   out.utf8(worker)
@@ -64,19 +68,22 @@ export function writeRollCall(out: ByteWriter, { asker, worker, number }: Questi
   if (attempts !== undefined) out.utf8(attempts)
 }
 
-export function readQuestion(reader: ByteReader): Question {
+export function readAttemptQuery(reader: ByteReader): AttemptQuery {
   return { asker: reader.utf8(NAME_BYTES_MAX), worker: reader.utf8(NAME_BYTES_MAX), number: reader.varuint() }
 }
 
 /** Reads a response. The attempts stay as JSON, because a gateway forwards them without parsing. */
-export function readKept(reader: ByteReader): [Question, attempts: string] {
-  return [readQuestion(reader), reader.utf8(JSON_BYTES_MAX)]
+export function readAttemptReport(reader: ByteReader): [AttemptQuery, attempts: string] {
+  return [readAttemptQuery(reader), reader.utf8(JSON_BYTES_MAX)]
 }
 
-export function parseKept(json: string): readonly KeptAttempt[] {
+export function parseReportedAttempts(json: string): readonly AttemptReportEntry[] {
   const attempts = parseJson(json)
   const isAttempt = (each: unknown): boolean =>
-    Array.isArray(each) && typeof each[0] === 'string' && isCount(each[1]) && KEPT_STATES.includes(each[2])
+    Array.isArray(each) &&
+    typeof each[0] === 'string' &&
+    isCount(each[1]) &&
+    CLIENT_ATTEMPT_STATES.includes(each[2])
   if (!Array.isArray(attempts) || !attempts.every(isAttempt))
     throw new CorruptBytes('kept attempts without their names')
   return attempts
@@ -95,12 +102,12 @@ export function readResume(reader: ByteReader): [handle: number, Resume] {
   return [handle, { worker: reader.utf8(NAME_BYTES_MAX), number: reader.varuint(), lines: reader.varuint() }]
 }
 
-export function areSeats(seats: unknown): seats is readonly Seat[] {
-  const isSeat = (seat: Partial<Seat> | null): boolean => {
-    const { worker, session, handlers, left = [] } = seat ?? {}
+export function areRegistrations(registrations: unknown): registrations is readonly ClientRegistration[] {
+  const isRegistration = (registration: Partial<ClientRegistration> | null): boolean => {
+    const { worker, session, handlers, left = [] } = registration ?? {}
     return typeof worker === 'string' && isCount(session) && areNames(handlers) && areNames(left)
   }
-  return Array.isArray(seats) && seats.every(isSeat)
+  return Array.isArray(registrations) && registrations.every(isRegistration)
 }
 
 export function areNames(names: unknown): boolean {

@@ -57,19 +57,19 @@ export interface EntryChange {
 }
 
 /** How long tombstones are retained. A node that is disconnected for longer can resurrect a removed entry. */
-const REMOVED_MS = 366 * 86_400_000
+const TOMBSTONE_TTL_MS = 366 * 86_400_000
 const ENTRY_NAME_MAX = 200
 
-const ID_HEAD = '~/'
+const ID_PREFIX = '~/'
 
 /** Returns the ID of the hidden task that stores the setting. */
 export function settingId(name: SettingName): string {
-  return ID_HEAD + name
+  return ID_PREFIX + name
 }
 
 /** True for the ids of hidden tasks. */
 export function isHidden(id: string): boolean {
-  return id.charCodeAt(0) === ID_HEAD.charCodeAt(0)
+  return id.charCodeAt(0) === ID_PREFIX.charCodeAt(0)
 }
 
 export function settingNameOf(id: string): SettingName | undefined {
@@ -80,34 +80,40 @@ export function settingNameOf(id: string): SettingName | undefined {
 export function entriesOf(setting: Setting): Map<string, SettingEntry> {
   const entries = new Map<string, SettingEntry>()
   for (const [name, { life, version, value }] of setting)
-    if (isThere(life)) entries.set(name, { value, version })
+    if (exists(life)) entries.set(name, { value, version })
   return entries
 }
 
-function isThere(life: number): boolean {
+function exists(life: number): boolean {
   return life % 2 === 1
 }
 
 /** Returns the version that a change must present, or null if the entry does not exist. */
 export function versionOf(setting: Setting, entry: string): string | null {
   const known = setting.get(entry)
-  return known !== undefined && isThere(known.life) ? known.version : null
+  return known !== undefined && exists(known.life) ? known.version : null
 }
 
 /** Returns a copy of the setting with the change applied. `by` becomes the entry's version. */
-export function changed(setting: Setting, { entry, value }: EntryChange, by: string, at: number): Setting {
+export function applyEntryChange(
+  setting: Setting,
+  { entry, value }: EntryChange,
+  by: string,
+  at: number,
+): Setting {
   const { life = 0, count = 0 } = setting.get(entry) ?? {}
   const next = new Map(setting)
-  for (const [name, each] of next) if (!isThere(each.life) && each.at < at - REMOVED_MS) next.delete(name)
+  for (const [name, each] of next)
+    if (!exists(each.life) && each.at < at - TOMBSTONE_TTL_MS) next.delete(name)
   const stamp = { version: by, at }
-  if (value === null) next.set(entry, { ...stamp, life: isThere(life) ? life + 1 : life, count: 0 })
-  else if (isThere(life)) next.set(entry, { ...stamp, life, count: count + 1, value })
+  if (value === null) next.set(entry, { ...stamp, life: exists(life) ? life + 1 : life, count: 0 })
+  else if (exists(life)) next.set(entry, { ...stamp, life, count: count + 1, value })
   else next.set(entry, { ...stamp, life: life + 1, count: 0, value })
   return next
 }
 
 /** Merges two copies of a setting. The merge is commutative and idempotent. */
-export function joined(a: Setting, b: Setting): Setting {
+export function mergeSettings(a: Setting, b: Setting): Setting {
   const both = new Map(a)
   for (const [name, entry] of b) {
     const known = both.get(name)
@@ -121,14 +127,21 @@ function isLater(a: StoredEntry, b: StoredEntry): boolean {
   return a.count !== b.count ? a.count > b.count : a.version > b.version
 }
 
-type Written = [name: string, life: number, count: number, version: string, at: number, value?: unknown]
+type SerializedEntry = [
+  name: string,
+  life: number,
+  count: number,
+  version: string,
+  at: number,
+  value?: unknown,
+]
 
 /** Serializes a setting canonically, so equal settings produce equal strings. */
 export function settingText(setting: Setting): string {
   const names = [...setting.keys()].sort()
-  const written = names.map((name): Written => {
+  const written = names.map((name): SerializedEntry => {
     const { life, count, version, at, value } = setting.get(name) as StoredEntry
-    return isThere(life) ? [name, life, count, version, at, value] : [name, life, count, version, at]
+    return exists(life) ? [name, life, count, version, at, value] : [name, life, count, version, at]
   })
   return JSON.stringify(written)
 }
@@ -141,21 +154,21 @@ export function readSetting(text: string): Setting {
   } catch (cause) {
     throw new CorruptBytes('a setting that is no JSON', { cause })
   }
-  if (!Array.isArray(written) || !written.every(isWritten))
+  if (!Array.isArray(written) || !written.every(isSerializedEntry))
     throw new CorruptBytes('a setting of another form')
   return new Map(
     written.map(([name, life, count, version, at, value]) => [
       name,
-      isThere(life) ? { life, count, version, at, value } : { life, count, version, at },
+      exists(life) ? { life, count, version, at, value } : { life, count, version, at },
     ]),
   )
 }
 
-function isWritten(entry: unknown): entry is Written {
+function isSerializedEntry(entry: unknown): entry is SerializedEntry {
   if (!Array.isArray(entry)) return false
   const [name, life, count, version, at] = entry as unknown[]
   if (!isEntryName(name) || !isCount(life) || !isCount(count)) return false
-  const length = isThere(life) ? 6 : 5
+  const length = exists(life) ? 6 : 5
   return entry.length === length && typeof version === 'string' && Number.isFinite(at)
 }
 

@@ -13,10 +13,10 @@
  */
 
 import { ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
-import { CLOCKS_APART_MS } from '../../ports/clock.ts'
+import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
 import { DEFINITION_BYTES_MAX } from '../task/definition.ts'
 import { readEntries, STEPS_RECORD_BYTES_MAX, type StepEntry, writeEntries } from '../task/steps/entries.ts'
-import { isCleanUp, NOTE, noted } from '../task/steps/notes.ts'
+import { isCleanUp, NOTE, noteEntry } from '../task/steps/notes.ts'
 import { readSteps, Steps } from '../task/steps.ts'
 import { FOLLOW_UPS_MAX } from './worker-protocol.ts'
 
@@ -36,7 +36,7 @@ export interface StepsMessage {
   readonly wanted?: readonly StepEntry[]
 }
 
-interface NewsMessage {
+interface StepUpdateMessage {
   /** All of the handler's messages up to this number are committed. */
   readonly committed: number
   readonly entries: readonly StepEntry[]
@@ -48,7 +48,7 @@ interface NewsMessage {
 const SCRATCH_BYTES_MAX = 1024 * 1024
 let scratch = new ByteWriter(1024)
 
-function taken(): Uint8Array {
+function takeScratch(): Uint8Array {
   const bytes = scratch.take()
   if (bytes.length > SCRATCH_BYTES_MAX) scratch = new ByteWriter(1024)
   return bytes
@@ -65,7 +65,7 @@ export function encodeSteps(message: StepsMessage): Uint8Array {
   for (const child of children) scratch.lenBytes(child)
   writeEntries(scratch, tried, tried.length)
   if (wanted !== undefined) writeEntries(scratch, wanted, wanted.length)
-  return taken()
+  return takeScratch()
 }
 
 export function decodeSteps(bytes: Uint8Array): StepsMessage {
@@ -85,7 +85,7 @@ export function decodeSteps(bytes: Uint8Array): StepsMessage {
 }
 
 /** Returns a copy of a steps message with the sender's clock advanced by `ms`, for sending it later. */
-export function saidLater(bytes: Uint8Array, ms: number): Uint8Array {
+export function advanceSenderClock(bytes: Uint8Array, ms: number): Uint8Array {
   const later = new Uint8Array(bytes)
   const view = new DataView(later.buffer)
   view.setFloat64(0, view.getFloat64(0, true) + ms, true)
@@ -93,31 +93,31 @@ export function saidLater(bytes: Uint8Array, ms: number): Uint8Array {
 }
 
 /** Returns a steps message's number, or 0 if it needs no acknowledgement. */
-export function numberOf(bytes: Uint8Array): number {
+export function messageNumberOf(bytes: Uint8Array): number {
   const reader = new ByteReader(bytes)
   reader.f64()
   return reader.varuint()
 }
 
 /** Whether a steps message requests result chunks. */
-export function asksForPieces(bytes: Uint8Array): boolean {
-  return numberOf(bytes) === 0 && decodeSteps(bytes).wanted !== undefined
+export function requestsChunks(bytes: Uint8Array): boolean {
+  return messageNumberOf(bytes) === 0 && decodeSteps(bytes).wanted !== undefined
 }
 
-export function encodeNews({ committed, entries, fetched }: NewsMessage): Uint8Array {
+export function encodeStepUpdate({ committed, entries, fetched }: StepUpdateMessage): Uint8Array {
   scratch.reset()
   scratch.varuint(committed)
   writeEntries(scratch, entries, entries.length)
   if (fetched !== undefined) writeEntries(scratch, fetched, fetched.length)
-  return taken()
+  return takeScratch()
 }
 
 /** Asks a worker to hand the run over before its next step. Earlier releases ignore the note. */
-export function handOverNews(): Uint8Array {
-  return encodeNews({ committed: 0, entries: [noted(new Steps(), NOTE.handOver, true)] })
+export function encodeHandOverRequest(): Uint8Array {
+  return encodeStepUpdate({ committed: 0, entries: [noteEntry(new Steps(), NOTE.handOver, true)] })
 }
 
-export function decodeNews(bytes: Uint8Array): NewsMessage {
+export function decodeStepUpdate(bytes: Uint8Array): StepUpdateMessage {
   const reader = new ByteReader(bytes)
   const news = { committed: reader.varuint(), entries: readEntries(reader) }
   return reader.remaining === 0 ? news : { ...news, fetched: readEntries(reader) }
@@ -126,22 +126,22 @@ export function decodeNews(bytes: Uint8Array): NewsMessage {
 /**
  * Extracts the incoming entries from a run's encoded steps as an update message. Returns undefined if there are none.
  */
-export function newsIn(known: Uint8Array): Uint8Array | undefined {
-  const reader = new ByteReader(known)
+export function extractStepUpdate(recordedSteps: Uint8Array): Uint8Array | undefined {
+  const reader = new ByteReader(recordedSteps)
   reader.f64()
-  const entries = [...readSteps(reader).came()]
-  return entries.length === 0 ? undefined : encodeNews({ committed: 0, entries })
+  const entries = [...readSteps(reader).incomingEntries()]
+  return entries.length === 0 ? undefined : encodeStepUpdate({ committed: 0, entries })
 }
 
 /** Whether the encoded steps belong to the clean-up of a cancelled run. */
-export function isCleanUpIn(known: Uint8Array): boolean {
-  const reader = new ByteReader(known)
+export function isCleanUpIn(recordedSteps: Uint8Array): boolean {
+  const reader = new ByteReader(recordedSteps)
   reader.f64()
   return isCleanUp(readSteps(reader))
 }
 
 /** Encodes a run's steps for its handler. A consumed message is included in the wait that received it. */
-export function encodeKnown(steps: Steps, now: number): Uint8Array {
+export function encodeRecordedSteps(steps: Steps, now: number): Uint8Array {
   scratch.reset()
   scratch.f64(now)
   scratch.varuint(steps.generation)
@@ -149,23 +149,23 @@ export function encodeKnown(steps: Steps, now: number): Uint8Array {
     ({ kind, state }) => kind !== 'message' || state === 'open',
   )
   writeEntries(scratch, entries, entries.length)
-  return taken()
+  return takeScratch()
 }
 
 /** Decodes a run's steps and converts their timestamps to the handler's clock, whose current time is `now`. */
-export function decodeKnown(bytes: Uint8Array, now: number): Steps {
+export function decodeRecordedSteps(bytes: Uint8Array, now: number): Steps {
   const reader = new ByteReader(bytes)
   const sentAt = reader.f64()
   const steps = readSteps(reader)
-  if (Math.abs(now - sentAt) < CLOCKS_APART_MS) return steps
+  if (Math.abs(now - sentAt) < CLOCK_SKEW_TOLERANCE_MS) return steps
   const shifted = new Steps()
   shifted.generation = steps.generation
-  for (const entry of steps.values()) shifted.take(byClock(entry, sentAt, now))
+  for (const entry of steps.values()) shifted.take(shiftToClock(entry, sentAt, now))
   return shifted
 }
 
 /** Converts an entry's timestamp to another clock. `from` and `to` are the two clocks' readings of the same moment. */
-export function byClock(entry: StepEntry, from: number, to: number): StepEntry {
-  const isSame = Math.abs(to - from) < CLOCKS_APART_MS || !Number.isFinite(entry.at) || entry.at === 0
+export function shiftToClock(entry: StepEntry, from: number, to: number): StepEntry {
+  const isSame = Math.abs(to - from) < CLOCK_SKEW_TOLERANCE_MS || !Number.isFinite(entry.at) || entry.at === 0
   return isSame ? entry : { ...entry, at: entry.at + to - from }
 }

@@ -8,13 +8,13 @@
  */
 
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
-import { bothEnds, jsonBytes } from '../../lib/text.ts'
+import { jsonBytes, truncateMiddle } from '../../lib/text.ts'
 import { DEFINITION_BYTES_MAX } from '../task/definition.ts'
 import { PAYLOAD_BYTES_MAX } from '../task/json-value.ts'
 import type { HandlerLimit } from '../task/limits.ts'
 import { STEPS_RECORD_BYTES_MAX } from '../task/steps/entries.ts'
 import { MESSAGE, type WireError } from './frame.ts'
-import type { Seat } from './roll-call.ts'
+import type { ClientRegistration } from './roll-call.ts'
 
 export interface Hello {
   /** The worker's ID, which changes at every restart. */
@@ -30,7 +30,7 @@ export interface Hello {
    */
   readonly left?: readonly string[] | undefined
   /** A client sends its own registration, and a gateway sends those of its clients. Older versions ignore this. */
-  readonly seats?: readonly Seat[] | undefined
+  readonly seats?: readonly ClientRegistration[] | undefined
   /** The worker wants `run` and `retry` events. */
   readonly events: boolean
   /** Requests trace contexts, because the worker creates spans or forwards runs to workers that may. */
@@ -66,14 +66,14 @@ export interface HelloHandler {
 
 const WANTS_STARTED = 1
 const FENCED = 2
-const FIRST_LIFE = 4
+const FIRST_GENERATION = 4
 const PRIORITY = 8
 const STEPS = 16
 const LAST = 32
 const WANTS_CARRIER = 64
 const ONCE = 128
 /** The offset that encodes a signed priority as an unsigned byte. */
-const PRIORITY_ZERO = 128
+const PRIORITY_OFFSET = 128
 
 /** One attempt, as the worker gets it. */
 export interface RunMessage {
@@ -138,7 +138,7 @@ export function writeRun(
   out.u8(
     (run.wantsStarted ? WANTS_STARTED : 0) |
       (run.fence === undefined ? 0 : FENCED) |
-      (run.firstLife ? FIRST_LIFE : 0) |
+      (run.firstLife ? FIRST_GENERATION : 0) |
       (run.priority === 0 ? 0 : PRIORITY) |
       (run.steps === undefined ? 0 : STEPS) |
       (run.isLast === true ? LAST : 0) |
@@ -150,7 +150,7 @@ export function writeRun(
   out.f64(run.scheduledAt)
   out.varuint(run.attempt)
   if (run.fence !== undefined) out.ascii(run.fence)
-  if (run.priority !== 0) out.u8(Math.min(255, Math.max(0, PRIORITY_ZERO + run.priority)))
+  if (run.priority !== 0) out.u8(Math.min(255, Math.max(0, PRIORITY_OFFSET + run.priority)))
   if (run.steps !== undefined) out.lenBytes(run.steps)
   out.varuint(end - start)
   out.slice(source, start, end)
@@ -165,7 +165,7 @@ export function readRun(reader: ByteReader): RunMessage {
   const scheduledAt = reader.f64()
   const attempt = reader.varuint()
   const fence = (flags & FENCED) === 0 ? undefined : reader.ascii()
-  const priority = (flags & PRIORITY) === 0 ? 0 : reader.u8() - PRIORITY_ZERO
+  const priority = (flags & PRIORITY) === 0 ? 0 : reader.u8() - PRIORITY_OFFSET
   const steps = (flags & STEPS) === 0 ? undefined : reader.lenBytes(STEPS_RECORD_BYTES_MAX)
   const length = reader.varuint()
   if (length > PAYLOAD_BYTES_MAX)
@@ -177,7 +177,7 @@ export function readRun(reader: ByteReader): RunMessage {
     handler,
     taskId,
     life,
-    firstLife: (flags & FIRST_LIFE) !== 0,
+    firstLife: (flags & FIRST_GENERATION) !== 0,
     scheduledAt,
     attempt,
     wantsStarted: (flags & WANTS_STARTED) !== 0,
@@ -284,7 +284,7 @@ export function deathOutcome(handle: number, death: string): OutcomeMessage {
 }
 
 /** Returns how the worker of a lost attempt died, or undefined if it may still be alive. */
-export function deathIn({ body }: OutcomeMessage): string | undefined {
+export function deathCauseOf({ body }: OutcomeMessage): string | undefined {
   return body.length === 0 ? undefined : Buffer.from(body).toString()
 }
 
@@ -317,7 +317,7 @@ export function readOutcome(reader: ByteReader): OutcomeMessage {
  * A handle that no attempt has. Aborting it announces that the engine is about to be replaced. A worker responds with a
  * hello that lists the attempts it keeps, and a client switches to another gateway. Older versions ignore it.
  */
-export const LEAVES = 0
+export const SHUTDOWN_HANDLE = 0
 
 export const ABORT_REASONS = ['cancelled', 'timeout', 'replaced', 'overlap', 'closing', 'elsewhere'] as const
 export type AbortReason = (typeof ABORT_REASONS)[number]
@@ -342,16 +342,16 @@ export function errorText(error: WireError): string {
   const text = JSON.stringify(error)
   if (text.length <= ERROR_BYTES_MAX / 4) return text
   const { stdout = '', stderr = '', ...rest } = error
-  const cut = {
+  const truncated = {
     ...rest,
     name: error.name.slice(0, 200),
     message: error.message.slice(0, 2000),
     stack: error.stack?.slice(0, 4000),
   }
-  if (stdout === '' && stderr === '') return JSON.stringify(cut)
+  if (stdout === '' && stderr === '') return JSON.stringify(truncated)
   // Each stream gets half of the remaining space, plus whatever the other stream does not use.
-  const room = ERROR_BYTES_MAX - Buffer.byteLength(JSON.stringify({ ...cut, stdout: '', stderr: '' }))
-  const keptStderr = bothEnds(stderr, Math.max(room / 2, room - jsonBytes(stdout)))
-  const keptStdout = bothEnds(stdout, room - jsonBytes(keptStderr))
-  return JSON.stringify({ ...cut, stdout: keptStdout, stderr: keptStderr })
+  const room = ERROR_BYTES_MAX - Buffer.byteLength(JSON.stringify({ ...truncated, stdout: '', stderr: '' }))
+  const keptStderr = truncateMiddle(stderr, Math.max(room / 2, room - jsonBytes(stdout)))
+  const keptStdout = truncateMiddle(stdout, room - jsonBytes(keptStderr))
+  return JSON.stringify({ ...truncated, stdout: keptStdout, stderr: keptStderr })
 }

@@ -22,8 +22,8 @@ import {
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store } from '../../ports/store.ts'
-import { ANSWERS, type EpochAnswer, type EpochStep, STEPS } from './epochs.ts'
-import { Group, type GroupOptions, type GroupStore } from './group.ts'
+import { EPOCH_RESULTS, type EpochResult, type EpochStep, STEPS } from './epochs.ts'
+import { Group, type GroupMember, type GroupOptions } from './group.ts'
 import { GroupDisk } from './group-disk.ts'
 
 export interface EpochServiceOptions extends GroupOptions {
@@ -39,20 +39,20 @@ interface EpochServiceParts {
   readonly random: Random
   readonly store: Pick<Store, 'getMany' | 'cursor' | 'write'>
   readonly self: string
-  readonly stores: () => readonly GroupStore[]
+  readonly stores: () => readonly GroupMember[]
   readonly copies: () => number
   readonly firstVoters: () => readonly string[]
   readonly send: (store: string, bytes: Uint8Array) => void
   readonly failed: (error: unknown) => void
 }
 
-interface Asked {
+interface PendingRequest {
   readonly steps: readonly EpochStep[]
-  readonly done: (answers: readonly EpochAnswer[]) => void
+  readonly done: (answers: readonly EpochResult[]) => void
   sentAt: number
 }
 
-interface Asker {
+interface IncomingRequest {
   readonly store: string
   readonly number: number
   readonly steps: readonly EpochStep[]
@@ -66,7 +66,7 @@ const isKnown: Layout<boolean> = { write: () => undefined, read: reader => reade
 export const EPOCH_MESSAGE = union('kind', {
   group: { bytes: rest },
   ask: { number: varuint, steps: withLength(STEPS) },
-  told: { number: varuint, answers: withLength(ANSWERS) },
+  told: { number: varuint, answers: withLength(EPOCH_RESULTS) },
   elsewhere: { number: varuint, leader: optional(hex(16), isKnown) },
 })
 type EpochMessage = ValueOf<typeof EPOCH_MESSAGE>
@@ -76,32 +76,32 @@ export class EpochService {
   readonly #parts: EpochServiceParts
   readonly #options: EpochServiceOptions
   readonly #earliestTimer: EarliestTimer
-  #number = 0
+  #lastRequestNumber = 0
   /** This member's unanswered requests, by request number. */
-  readonly #asked = new Map<number, Asked>()
+  readonly #pending = new Map<number, PendingRequest>()
   /** Requests that this member serves as the leader, by log index and by read number. */
-  readonly #proposed = new Map<number, Asker>()
-  readonly #reads = new Map<number, Asker>()
+  readonly #proposed = new Map<number, IncomingRequest>()
+  readonly #reads = new Map<number, IncomingRequest>()
   #leader: string | undefined
   /** Round-robin position for choosing a member to ask while the leader is unknown. */
-  #turn = 0
+  #nextMemberIndex = 0
   #isStopped = false
 
   constructor(parts: EpochServiceParts, options: EpochServiceOptions) {
     this.#parts = parts
     this.#options = options
-    this.#earliestTimer = new EarliestTimer(parts.clock, () => this.#askAgain())
+    this.#earliestTimer = new EarliestTimer(parts.clock, () => this.#resendExpired())
     const { clock, random, store, self, stores, copies, firstVoters, failed } = parts
     this.group = new Group(
       {
         ...{ clock, random, self, stores, copies, firstVoters, failed, disk: new GroupDisk(store, self) },
-        send: (to, bytes) => this.#tell(to, { kind: 'group', bytes }),
-        applied: (index, answers) => this.#answer(this.#proposed, index, answers),
+        send: (to, bytes) => this.#sendMessage(to, { kind: 'group', bytes }),
+        applied: (index, answers) => this.#respond(this.#proposed, index, answers),
         confirmed: read => {
           const steps = this.#reads.get(read)?.steps ?? []
-          this.#answer(this.#reads, read, this.group.answer(steps))
+          this.#respond(this.#reads, read, this.group.evaluateReads(steps))
         },
-        ledBy: leader => this.#ledBy(leader),
+        leaderChanged: leader => this.#onLeaderChanged(leader),
       },
       options,
     )
@@ -113,18 +113,18 @@ export class EpochService {
   }
 
   /** Calls `done` with one result per step once the steps are committed. There is no timeout. */
-  ask(steps: readonly EpochStep[], done: (answers: readonly EpochAnswer[]) => void): void {
+  ask(steps: readonly EpochStep[], done: (answers: readonly EpochResult[]) => void): void {
     if (this.#isStopped) return
-    const number = ++this.#number
-    const asked = { steps, done, sentAt: 0 }
-    this.#asked.set(number, asked)
-    this.#send(number, asked)
+    const number = ++this.#lastRequestNumber
+    const pending = { steps, done, sentAt: 0 }
+    this.#pending.set(number, pending)
+    this.#send(number, pending)
   }
 
   viewChanged(): void {
     this.group.viewChanged()
     const leader = this.#leader
-    if (leader !== undefined && !this.#isLive(leader)) this.#ledBy(undefined)
+    if (leader !== undefined && !this.#isLive(leader)) this.#onLeaderChanged(undefined)
   }
 
   /**
@@ -144,16 +144,16 @@ export class EpochService {
     if (message.kind === 'group') return this.group.receive(from, message.bytes)
     const { number } = message
     if (message.kind === 'ask') return this.#serve({ store: from, number, steps: message.steps })
-    if (message.kind === 'told') return this.#told(number, message.answers)
+    if (message.kind === 'told') return this.#onResponse(number, message.answers)
     const { leader } = message
-    const asked = this.#asked.get(number)
-    if (asked === undefined || leader === undefined || leader === this.#parts.self) return
+    const pending = this.#pending.get(number)
+    if (pending === undefined || leader === undefined || leader === this.#parts.self) return
     if (!this.#isLive(leader)) return
     this.#leader = leader
-    this.#send(number, asked)
+    this.#send(number, pending)
   }
 
-  #tell(store: string, message: EpochMessage): void {
+  #sendMessage(store: string, message: EpochMessage): void {
     this.#parts.send(store, encode(EPOCH_MESSAGE, message))
   }
 
@@ -169,72 +169,76 @@ export class EpochService {
     return this.#parts.stores().some(({ store, isLive }) => isLive && store === id)
   }
 
-  #send(number: number, asked: Asked): void {
+  #send(number: number, pending: PendingRequest): void {
     const { clock, self } = this.#parts
-    asked.sentAt = clock.monotonic()
+    pending.sentAt = clock.monotonic()
     this.group.wake()
-    this.#earliestTimer.by(asked.sentAt + this.#options.askAgainMs)
-    const to = this.group.mayAct ? self : (this.#leader ?? this.#next())
-    if (to === self) return this.#serve({ store: self, number, steps: asked.steps })
-    if (to !== undefined) this.#tell(to, { kind: 'ask', number, steps: asked.steps })
+    this.#earliestTimer.fireBy(pending.sentAt + this.#options.askAgainMs)
+    const to = this.group.isReadyLeader ? self : (this.#leader ?? this.#nextMember())
+    if (to === self) return this.#serve({ store: self, number, steps: pending.steps })
+    if (to !== undefined) this.#sendMessage(to, { kind: 'ask', number, steps: pending.steps })
   }
 
   /** Picks the next live member to ask. Voters come first, because they know the leader. */
-  #next(): string | undefined {
+  #nextMember(): string | undefined {
     const { self, stores } = this.#parts
     const voters = this.group.voters
     const live = stores().filter(({ store, isLive }) => isLive && store !== self)
     const inOrder = live.map(({ store }) => store).sort((a, b) => rank(voters, a) - rank(voters, b))
-    return inOrder[this.#turn++ % Math.max(1, inOrder.length)]
+    return inOrder[this.#nextMemberIndex++ % Math.max(1, inOrder.length)]
   }
 
-  #askAgain(): void {
+  #resendExpired(): void {
     const { askAgainMs } = this.#options
     const now = this.#parts.clock.monotonic()
-    const late = [...this.#asked].filter(([, { sentAt }]) => sentAt + askAgainMs <= now)
+    const late = [...this.#pending].filter(([, { sentAt }]) => sentAt + askAgainMs <= now)
     if (late.length > 0 && this.#leader !== this.group.leader) this.#leader = undefined
-    for (const [number, asked] of late) this.#send(number, asked)
-    if (this.#asked.size > late.length) this.#earliestTimer.by(now + askAgainMs)
+    for (const [number, pending] of late) this.#send(number, pending)
+    if (this.#pending.size > late.length) this.#earliestTimer.fireBy(now + askAgainMs)
   }
 
-  #ledBy(leader: string | undefined): void {
+  #onLeaderChanged(leader: string | undefined): void {
     this.#leader = leader
-    if (leader !== undefined) for (const [number, asked] of [...this.#asked]) this.#send(number, asked)
+    if (leader !== undefined) for (const [number, pending] of [...this.#pending]) this.#send(number, pending)
   }
 
-  #told(number: number, answers: readonly EpochAnswer[]): void {
-    const asked = this.#asked.get(number)
-    if (asked === undefined || answers.length !== asked.steps.length) return
-    this.#asked.delete(number)
-    asked.done(answers)
+  #onResponse(number: number, answers: readonly EpochResult[]): void {
+    const pending = this.#pending.get(number)
+    if (pending === undefined || answers.length !== pending.steps.length) return
+    this.#pending.delete(number)
+    pending.done(answers)
   }
 
   // --- Leader side
 
-  #serve(asker: Asker): void {
+  #serve(request: IncomingRequest): void {
     const { group } = this
     group.wake()
-    const isRead = asker.steps.every(({ kind }) => kind === 'look')
+    const isRead = request.steps.every(({ kind }) => kind === 'look')
     // A read or proposal can complete synchronously, so its callback registers the request first.
-    if (!group.mayAct) return this.#elsewhere(asker)
-    if (isRead) group.read(read => this.#reads.set(read, asker))
-    else group.propose(encode(STEPS, asker.steps), index => this.#proposed.set(index, asker))
+    if (!group.isReadyLeader) return this.#redirect(request)
+    if (isRead) group.read(read => this.#reads.set(read, request))
+    else group.propose(encode(STEPS, request.steps), index => this.#proposed.set(index, request))
   }
 
-  #answer(among: Map<number, Asker>, key: number, answers: readonly EpochAnswer[] | undefined): void {
-    const asker = among.get(key)
-    if (asker === undefined) return
+  #respond(
+    among: Map<number, IncomingRequest>,
+    key: number,
+    answers: readonly EpochResult[] | undefined,
+  ): void {
+    const request = among.get(key)
+    if (request === undefined) return
     among.delete(key)
-    if (answers === undefined) return this.#elsewhere(asker)
-    const { store, number } = asker
-    if (store === this.#parts.self) return this.#told(number, answers)
-    this.#tell(store, { kind: 'told', number, answers })
+    if (answers === undefined) return this.#redirect(request)
+    const { store, number } = request
+    if (store === this.#parts.self) return this.#onResponse(number, answers)
+    this.#sendMessage(store, { kind: 'told', number, answers })
   }
 
   /** Redirects a remote requester to the leader. Local requests are resent by the retry timer. */
-  #elsewhere({ store, number }: Asker): void {
+  #redirect({ store, number }: IncomingRequest): void {
     if (store !== this.#parts.self)
-      this.#tell(store, { kind: 'elsewhere', number, leader: this.group.leader })
+      this.#sendMessage(store, { kind: 'elsewhere', number, leader: this.group.leader })
   }
 }
 

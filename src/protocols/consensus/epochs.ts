@@ -17,8 +17,8 @@ import {
   decode,
   encode,
   hex,
-  isOne,
   type Layout,
+  lenientBool,
   list,
   mapped,
   struct,
@@ -29,7 +29,7 @@ import {
 } from '../../lib/layout.ts'
 
 /** Version of the rules for applying an entry. Every entry includes it. */
-const RULES = 1
+const RULES_VERSION = 1
 const ACTORS_MAX = 100_000
 
 /** The last committed change number of each actor, by the actor's start ID. */
@@ -56,7 +56,7 @@ const marks = mapped(
   all => [...all].map(([actor, n]) => ({ actor, n })),
 )
 
-export const STEPS = ofRanges(
+export const STEPS = perRangeLayout(
   union('kind', {
     /** Succeeds only if the range's epoch equals `after`, so a delayed duplicate cannot depose the current holder. */
     acquire: { range, after: varuint, holder: actor },
@@ -67,20 +67,20 @@ export const STEPS = ofRanges(
 )
 export type EpochStep = ValueOf<typeof STEPS>[number]
 
-export const ANSWERS = ofRanges(
+export const EPOCH_RESULTS = perRangeLayout(
   struct({
     range,
     /** True if the step succeeded, now or earlier, and the requester holds the epoch. */
-    ok: isOne,
+    ok: lenientBool,
     /** The range's current epoch. */
     epoch: varuint,
     /** After a successful `acquire`, the commit marks to which the new holder must catch up. */
     marks,
   }),
 )
-export type EpochAnswer = ValueOf<typeof ANSWERS>[number]
+export type EpochResult = ValueOf<typeof EPOCH_RESULTS>[number]
 
-const STATE = ofRanges(struct({ range, epoch: varuint, holder: actor, marks }))
+const STATE = perRangeLayout(struct({ range, epoch: varuint, holder: actor, marks }))
 
 interface RangeEpoch {
   epoch: number
@@ -99,11 +99,11 @@ export class Epochs {
   }
 
   /** Applies the steps of one log entry in order. */
-  apply(steps: readonly EpochStep[]): EpochAnswer[] {
+  apply(steps: readonly EpochStep[]): EpochResult[] {
     return steps.map(step => this.#step(step))
   }
 
-  #step(step: EpochStep): EpochAnswer {
+  #step(step: EpochStep): EpochResult {
     const { range, kind } = step
     const at = this.#ranges.get(range)
     if (kind === 'acquire') return this.#acquire(step, at)
@@ -116,7 +116,7 @@ export class Epochs {
   #acquire(
     { range, after, holder }: EpochStep & { readonly kind: 'acquire' },
     at: RangeEpoch = { epoch: 0, holder: '', marks: new Map() },
-  ): EpochAnswer {
+  ): EpochResult {
     const isRepeated = at.epoch === after + 1 && at.holder === holder
     const ok = isRepeated || at.epoch === after
     if (ok) {
@@ -128,7 +128,7 @@ export class Epochs {
   }
 
   /** Revokes all epochs and advances them by `by`. Recovery uses this to skip epoch numbers that may have been lost. */
-  renew(by: number): void {
+  revokeAll(by: number): void {
     for (const at of this.#ranges.values()) {
       at.epoch += by
       at.holder = ''
@@ -152,8 +152,8 @@ export class Epochs {
 }
 
 /** Layout with the rules version, the actor table and one item per range. */
-function ofRanges<T>(item: Layout<T>): Layout<readonly T[]> {
-  const head = struct(constant('rules', RULES), { table: list(hex(8), ACTORS_MAX) })
+function perRangeLayout<T>(item: Layout<T>): Layout<readonly T[]> {
+  const head = struct(constant('rules', RULES_VERSION), { table: list(hex(8), ACTORS_MAX) })
   const items = list(item, RANGES_MAX)
   return {
     write(out, value) {

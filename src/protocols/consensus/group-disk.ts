@@ -11,7 +11,7 @@
 
 import { CarillonError } from '../../errors.ts'
 import { ByteReader } from '../../lib/bytes.ts'
-import { openBytes, openJson, sealBytes, sealJson } from '../../lib/checksum.ts'
+import { addChecksum, parseChecksummedJson, toChecksummedJson, verifyChecksum } from '../../lib/checksum.ts'
 import { encode, hex, type Layout, lenBytes, struct, type ValueOf, varuint } from '../../lib/layout.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
 import { ENTRY, type Entry, LOG_BASE, type LogBase } from './raft/messages.ts'
@@ -32,7 +32,7 @@ export function compareGenerations(a: Generation, b: Generation): number {
   return a.id === b.id ? 0 : a.id > b.id ? 1 : -1
 }
 
-interface KeptGroup {
+interface StoredGroup {
   readonly generation: Generation
   readonly hard: HardState
   readonly base: LogBase | undefined
@@ -41,11 +41,14 @@ interface KeptGroup {
   readonly entries: readonly Entry[]
 }
 
-const G = 0x67
-const STATE_KEY = Uint8Array.of(G, 0x73)
-const BASE_KEY = Uint8Array.of(G, 0x62)
-const E = 0x65
-const ENTRIES = { gte: Uint8Array.of(G, E), lt: Uint8Array.of(G, E + 1) }
+const GROUP_PREFIX = 0x67
+const STATE_KEY = Uint8Array.of(GROUP_PREFIX, 0x73)
+const BASE_KEY = Uint8Array.of(GROUP_PREFIX, 0x62)
+const ENTRY_PREFIX = 0x65
+const ENTRIES = {
+  gte: Uint8Array.of(GROUP_PREFIX, ENTRY_PREFIX),
+  lt: Uint8Array.of(GROUP_PREFIX, ENTRY_PREFIX + 1),
+}
 const PAGE = 500
 const BASE = struct({ base: LOG_BASE, state: lenBytes(Number.MAX_SAFE_INTEGER) })
 
@@ -63,15 +66,15 @@ export class GroupDisk {
   }
 
   /** Returns undefined if this member has no Raft state. State that was written under another member ID is deleted. */
-  async load(): Promise<KeptGroup | undefined> {
+  async load(): Promise<StoredGroup | undefined> {
     const [state, base] = await this.#store.getMany([STATE_KEY, BASE_KEY])
     if (state === undefined) return undefined
-    const { self, generation, term, vote } = openJson(state, 'the Raft vote', known => {
+    const { self, generation, term, vote } = parseChecksummedJson(state, 'the Raft vote', known => {
       return known as { self: string; generation: Generation; term: number; vote: string | null }
     })
-    const kept = base === undefined ? undefined : opened(base, 'the Raft snapshot', BASE)
+    const snapshot = base === undefined ? undefined : decodeStored(base, 'the Raft snapshot', BASE)
     const entries: Entry[] = []
-    let next = (kept?.base.index ?? 0) + 1
+    let next = (snapshot?.base.index ?? 0) + 1
     const keys: Uint8Array[] = []
     const cursor = this.#store.cursor(ENTRIES)
     try {
@@ -80,8 +83,8 @@ export class GroupDisk {
           keys.push(key)
           const index = indexOf(key)
           if (index < next) continue
-          if (index > next) throw lostEntry(next)
-          entries.push(opened(value, `Raft log entry ${index}`, ENTRY))
+          if (index > next) throw missingEntryError(next)
+          entries.push(decodeStored(value, `Raft log entry ${index}`, ENTRY))
           next++
         }
       }
@@ -96,13 +99,13 @@ export class GroupDisk {
       return undefined
     }
     this.#generation = generation
-    this.#base = kept?.base.index ?? 0
+    this.#base = snapshot?.base.index ?? 0
     this.#last = next - 1
     return {
       generation,
       hard: { term, vote: vote ?? undefined },
-      base: kept?.base,
-      state: kept?.state,
+      base: snapshot?.base,
+      state: snapshot?.state,
       entries,
     }
   }
@@ -121,7 +124,7 @@ export class GroupDisk {
     const last = from + entries.length - 1
     if (entries.length > 0) {
       for (const [i, entry] of entries.entries())
-        ops.push({ type: 'put', key: entryKey(from + i), value: sealBytes(encode(ENTRY, entry)) })
+        ops.push({ type: 'put', key: entryKey(from + i), value: addChecksum(encode(ENTRY, entry)) })
       for (let index = last + 1; index <= this.#last; index++) ops.push({ type: 'del', key: entryKey(index) })
       this.#last = last
     }
@@ -160,32 +163,32 @@ export class GroupDisk {
   }
 
   #hardOp(generation: Generation, { term, vote }: HardState): StoreOp {
-    const value = sealJson({ self: this.#self, generation, term, vote: vote ?? null })
+    const value = toChecksummedJson({ self: this.#self, generation, term, vote: vote ?? null })
     return { type: 'put', key: STATE_KEY, value }
   }
 }
 
 function baseOp(base: LogBase, state: Uint8Array): StoreOp {
-  return { type: 'put', key: BASE_KEY, value: sealBytes(encode(BASE, { base, state })) }
+  return { type: 'put', key: BASE_KEY, value: addChecksum(encode(BASE, { base, state })) }
 }
 
-function opened<T>(sealed: Uint8Array, what: string, layout: Layout<T>): T {
+function decodeStored<T>(sealed: Uint8Array, what: string, layout: Layout<T>): T {
   try {
-    return layout.read(new ByteReader(openBytes(sealed)))
+    return layout.read(new ByteReader(verifyChecksum(sealed)))
   } catch (cause) {
     const why = cause instanceof Error ? cause.message : String(cause)
     throw new CarillonError('STORE_CORRUPT', `Cannot read ${what}: ${why}`, { cause })
   }
 }
 
-function lostEntry(index: number): CarillonError {
+function missingEntryError(index: number): CarillonError {
   return new CarillonError('STORE_CORRUPT', `The Raft log has a gap: entry ${index} is missing.`)
 }
 
 function entryKey(index: number): Uint8Array {
   const key = new Uint8Array(10)
-  key[0] = G
-  key[1] = E
+  key[0] = GROUP_PREFIX
+  key[1] = ENTRY_PREFIX
   new DataView(key.buffer).setBigUint64(2, BigInt(index))
   return key
 }

@@ -8,11 +8,19 @@
 
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
-import { decode, isOne, type Layout, lenBytes, struct, type ValueOf, varuint } from '../../lib/layout.ts'
+import {
+  decode,
+  type Layout,
+  lenBytes,
+  lenientBool,
+  struct,
+  type ValueOf,
+  varuint,
+} from '../../lib/layout.ts'
 import type { KnownVoters } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
-import { type EpochAnswer, type EpochStep, Epochs, STEPS } from './epochs.ts'
+import { type EpochResult, type EpochStep, Epochs, STEPS } from './epochs.ts'
 import {
   compareGenerations,
   FIRST_GENERATION,
@@ -43,7 +51,7 @@ interface GroupParts {
   /** This member's ID. */
   readonly self: string
   /** The mesh members that are not `gone`. */
-  readonly stores: () => readonly GroupStore[]
+  readonly stores: () => readonly GroupMember[]
   /** The number of replicas per range. */
   readonly copies: () => number
   /** The initial voters. All members derive the same list from the bootstrap decision. */
@@ -53,18 +61,18 @@ interface GroupParts {
    * Called when this member's proposal at `index` is applied. `answers` is undefined if the entry was overwritten or
    * leadership was lost.
    */
-  readonly applied: (index: number, answers: readonly EpochAnswer[] | undefined) => void
+  readonly applied: (index: number, answers: readonly EpochResult[] | undefined) => void
   /** Called when a quorum has confirmed that this member was still the leader when the read began. */
   readonly confirmed: (read: number) => void
   /** Called when the leader changes, with undefined if there is no leader. */
-  readonly ledBy: (store: string | undefined) => void
+  readonly leaderChanged: (store: string | undefined) => void
   readonly failed: (error: unknown) => void
 }
 
 const STATE_BYTES_MAX = 64 * 1024 * 1024
-export const COPY = struct({ term: varuint, base: LOG_BASE, state: lenBytes(STATE_BYTES_MAX) })
+export const SNAPSHOT = struct({ term: varuint, base: LOG_BASE, state: lenBytes(STATE_BYTES_MAX) })
 /** Recovery advances every epoch by this amount, because the latest epochs may have been lost. */
-const RENEWAL = 1000
+const RECOVERY_EPOCH_GAP = 1000
 
 export class Group {
   readonly #parts: GroupParts
@@ -73,7 +81,7 @@ export class Group {
   #generation: Generation = FIRST_GENERATION
   #raft: Raft | undefined
   #epochs = new Epochs()
-  #hard: HardState = { term: 0, vote: undefined }
+  #hardState: HardState = { term: 0, vote: undefined }
   #applied = 0
   #leader: string | undefined
   /** The term of each of this member's pending proposals, by log index. */
@@ -81,12 +89,12 @@ export class Group {
   /** Confirmed reads that wait until the log is applied up to `index`. */
   #reads: Array<{ readonly read: number; readonly index: number }> = []
   /** Send time of each unacknowledged snapshot, by member. */
-  readonly #copying = new Map<string, number>()
-  #told: KnownVoters | undefined
+  readonly #snapshotSentAt = new Map<string, number>()
+  #reportedVoters: KnownVoters | undefined
   /** True once the persisted state is loaded. */
   #isOpen = false
   #opening: Promise<void> | undefined
-  #isWanted = false
+  #isWakePending = false
   #isBusy = false
   #tickedAt = Number.NEGATIVE_INFINITY
   #isStopped = false
@@ -104,19 +112,19 @@ export class Group {
   }
 
   async #open(): Promise<void> {
-    const kept = await this.#parts.disk.load()
+    const stored = await this.#parts.disk.load()
     this.#isOpen = true
     if (this.#isStopped) return
-    if (kept === undefined) {
-      if (this.#isWanted) this.wake()
+    if (stored === undefined) {
+      if (this.#isWakePending) this.wake()
       return
     }
-    this.#generation = kept.generation
-    this.#hard = kept.hard
-    if (kept.state !== undefined) this.#epochs = Epochs.decode(kept.state)
-    const base = kept.base ?? this.#firstBase()
+    this.#generation = stored.generation
+    this.#hardState = stored.hard
+    if (stored.state !== undefined) this.#epochs = Epochs.decode(stored.state)
+    const base = stored.base ?? this.#firstBase()
     this.#applied = base.index
-    this.#begin(new RaftLog(base, kept.entries))
+    this.#startRaft(new RaftLog(base, stored.entries))
   }
 
   /**
@@ -135,8 +143,8 @@ export class Group {
     return this.#raft?.leader
   }
 
-  get mayAct(): boolean {
-    return this.#raft?.mayAct === true
+  get isReadyLeader(): boolean {
+    return this.#raft?.isReadyLeader === true
   }
 
   get voters(): readonly string[] {
@@ -154,18 +162,19 @@ export class Group {
     const isProposed = log.changedAt > this.#applied && log.voters.voters.includes(this.#parts.self)
     const proposed = isProposed ? entryAt(log.changedAt) : undefined
     const own = { generation: this.#generation.number, ...entryAt(this.#applied), proposed }
-    return this.#told === undefined ? own : merged(own, this.#told)
+    return this.#reportedVoters === undefined ? own : mergeKnownVoters(own, this.#reportedVoters)
   }
 
-  learn(told: KnownVoters): void {
-    this.#told = this.#told === undefined ? told : merged(this.#told, told)
+  learn(reported: KnownVoters): void {
+    this.#reportedVoters =
+      this.#reportedVoters === undefined ? reported : mergeKnownVoters(this.#reportedVoters, reported)
   }
 
   /**
    * If too few voters are live to elect a leader, lists the unreachable (`away`) and live (`left`) voters. Otherwise
    * undefined.
    */
-  get missed(): { readonly away: readonly string[]; readonly left: readonly string[] } | undefined {
+  get missingQuorum(): { readonly away: readonly string[]; readonly left: readonly string[] } | undefined {
     const { voters, proposed } = this.known
     const live = new Set(this.#parts.stores().flatMap(({ store, isLive }) => (isLive ? store : [])))
     return [voters, proposed?.voters ?? voters]
@@ -182,44 +191,44 @@ export class Group {
     if (this.#isStopped) return
     if (this.#raft !== undefined) {
       this.#raftNow()?.wake()
-      return this.#arm()
+      return this.#scheduleTick()
     }
     if (!this.#isOpen) {
-      this.#isWanted = true
+      this.#isWakePending = true
       this.open().catch(this.#parts.failed)
       return
     }
     if (!this.isVoter) return
-    this.#begin(new RaftLog(this.#firstBase()))
+    this.#startRaft(new RaftLog(this.#firstBase()))
   }
 
   /**
    * Proposes an entry. `onAccepted` receives the log index that `applied` will report. It is not called if this member
    * is not the leader or is transferring leadership.
    */
-  propose(steps: Uint8Array, taken: (index: number) => void): void {
+  propose(steps: Uint8Array, onAccepted: (index: number) => void): void {
     const raft = this.#raftNow()
-    if (raft === undefined || !raft.mayAct) return
+    if (raft === undefined || !raft.isReadyLeader) return
     const index = raft.propose(steps)
     if (index === undefined) return
     this.#proposed.set(index, raft.term)
-    taken(index)
-    this.#turn()
+    onAccepted(index)
+    this.#processOutput()
   }
 
   /**
    * Starts a linearizable read. `onAccepted` receives the number that `confirmed` will report. It is not called if this
    * member is not the leader.
    */
-  read(taken: (read: number) => void): void {
+  read(onAccepted: (read: number) => void): void {
     const read = this.#raftNow()?.read()
     if (read === undefined) return
-    taken(read)
-    this.#turn()
+    onAccepted(read)
+    this.#processOutput()
   }
 
   /** Evaluates read-only steps against the locally applied state. */
-  answer(steps: readonly EpochStep[]): EpochAnswer[] {
+  evaluateReads(steps: readonly EpochStep[]): EpochResult[] {
     return this.#epochs.apply(steps.filter(({ kind }) => kind === 'look'))
   }
 
@@ -227,16 +236,16 @@ export class Group {
   viewChanged(): void {
     const raft = this.#raftNow()
     if (raft === undefined || this.#isStopped) return
-    for (const { store, isLive } of this.#parts.stores()) if (!isLive) raft.gone(store)
+    for (const { store, isLive } of this.#parts.stores()) if (!isLive) raft.reportUnreachable(store)
     // If there is no leader, campaign soon, because more voters may now be reachable.
-    raft.gone(undefined)
-    if (raft.role === 'leader') this.#steer(raft)
-    this.#turn()
+    raft.reportUnreachable(undefined)
+    if (raft.role === 'leader') this.#reconcileVoters(raft)
+    this.#processOutput()
   }
 
   /** Returns the Raft instance after advancing its clock. */
   #raftNow(): Raft | undefined {
-    this.#raft?.passTime(this.#parts.clock.monotonic())
+    this.#raft?.advanceTime(this.#parts.clock.monotonic())
     return this.#raft
   }
 
@@ -248,13 +257,13 @@ export class Group {
     const generation = GENERATION.read(reader)
     const order = compareGenerations(generation, this.#generation)
     if (order < 0) return
-    if (order > 0) this.#forget(generation)
-    if (isOne.read(reader)) return this.#receiveCopy(from, COPY.read(reader))
+    if (order > 0) this.#adoptGeneration(generation)
+    if (lenientBool.read(reader)) return this.#receiveSnapshot(from, SNAPSHOT.read(reader))
     const message = RAFT_MESSAGE.read(reader)
-    const raft = this.#raftNow() ?? this.#begin(new RaftLog(this.#firstBase()))
-    if (message.type === 'ack' && this.#copying.delete(from)) raft.restored(from, true)
+    const raft = this.#raftNow() ?? this.#startRaft(new RaftLog(this.#firstBase()))
+    if (message.type === 'ack' && this.#snapshotSentAt.delete(from)) raft.restored(from, true)
     raft.receive(from, message)
-    this.#turn()
+    this.#processOutput()
   }
 
   stop(): void {
@@ -266,7 +275,7 @@ export class Group {
    * Recovers from the loss of a voter majority. Starts a new generation from this member's state, with this member as
    * the only voter. Entries that only the lost voters had are discarded.
    */
-  async renew(): Promise<void> {
+  async recover(): Promise<void> {
     await this.open()
     const id = Buffer.from(Array.from({ length: GENERATION_BYTES }, () => this.#parts.random.float() * 256))
     const generation = { number: this.#generation.number + 1, id: id.toString('hex') }
@@ -275,9 +284,9 @@ export class Group {
     // Apply the remaining entries too, because they may have been committed without this member's knowledge.
     for (const entry of log?.from(this.#applied + 1) ?? [])
       if (entry.kind === 'data') epochs.apply(decode(STEPS, entry.data))
-    epochs.renew(RENEWAL)
+    epochs.revokeAll(RECOVERY_EPOCH_GAP)
     const voters = { voters: [this.#parts.self], learners: [] }
-    const base = { index: (log?.last ?? 0) + 1, term: this.#hard.term + 1, voters }
+    const base = { index: (log?.last ?? 0) + 1, term: this.#hardState.term + 1, voters }
     const hard = { term: base.term, vote: undefined }
     // Stop handling messages until the new state is on disk.
     this.#raft = undefined
@@ -285,10 +294,10 @@ export class Group {
     await this.#parts.disk.replace(generation, hard, base, epochs.encode())
     this.#isOpen = true
     this.#generation = generation
-    this.#hard = hard
+    this.#hardState = hard
     this.#epochs = epochs
     this.#applied = base.index
-    this.#begin(new RaftLog(base))
+    this.#startRaft(new RaftLog(base))
   }
 
   // --- Driving the Raft state machine
@@ -299,28 +308,28 @@ export class Group {
     return { index: 0, term: 0, voters: { voters, learners: [] } }
   }
 
-  #begin(log: RaftLog): Raft {
+  #startRaft(log: RaftLog): Raft {
     const { self, clock, random } = this.#parts
-    const known = { log, state: this.#hard, applied: this.#applied, now: clock.monotonic() }
+    const known = { log, state: this.#hardState, applied: this.#applied, now: clock.monotonic() }
     const raft = new Raft(self, known, this.#options, random)
     this.#tickedAt = known.now
     // No leader is known yet, so campaign soon. The pre-vote does not disrupt an existing leader.
-    raft.gone(undefined)
+    raft.reportUnreachable(undefined)
     this.#raft = raft
-    this.#arm()
+    this.#scheduleTick()
     return raft
   }
 
   /** Discards the local state and joins a newer generation. */
-  #forget(generation: Generation): void {
+  #adoptGeneration(generation: Generation): void {
     this.#generation = generation
-    this.#hard = { term: 0, vote: undefined }
+    this.#hardState = { term: 0, vote: undefined }
     this.#epochs = new Epochs()
     this.#applied = 0
     this.#raft = undefined
-    this.#copying.clear()
-    this.#refuseProposed()
-    this.#begin(new RaftLog(this.#firstBase()))
+    this.#snapshotSentAt.clear()
+    this.#rejectProposals()
+    this.#startRaft(new RaftLog(this.#firstBase()))
   }
 
   #tick(): void {
@@ -329,58 +338,58 @@ export class Group {
     const now = this.#parts.clock.monotonic()
     this.#tickedAt = now
     raft.tick(now)
-    for (const [store, since] of this.#copying) {
+    for (const [store, since] of this.#snapshotSentAt) {
       if (now - since < this.#options.copyMs) continue
-      this.#copying.delete(store)
+      this.#snapshotSentAt.delete(store)
       raft.restored(store, false)
     }
-    if (raft.role === 'leader') this.#steer(raft)
-    this.#turn()
+    if (raft.role === 'leader') this.#reconcileVoters(raft)
+    this.#processOutput()
   }
 
   /** Adjusts the voters to the current mesh membership. */
-  #steer(raft: Raft): void {
-    if (!raft.mayAct) return
+  #reconcileVoters(raft: Raft): void {
+    if (!raft.isReadyLeader) return
     const { self, stores, copies } = this.#parts
     const there = stores()
     const { voters, learners } = raft.log.voters
     const isLive = (id: string): boolean => there.some(({ store, isLive }) => store === id && isLive)
-    const heir = voters.find(id => id !== self && isLive(id))
-    if (!isLive(self) && heir !== undefined) return raft.handOver(heir)
+    const successor = voters.find(id => id !== self && isLive(id))
+    if (!isLive(self) && successor !== undefined) return raft.transferLeadership(successor)
     const matches = raft.matches()
     const next = nextVoters({ self, voters, learners, matches, commit: raft.commit }, there, copies())
     if (next !== undefined) raft.changeVoters(next)
   }
 
   /** Schedules ticks often enough to distinguish a suspension of this process from a silent leader. */
-  #arm(): void {
+  #scheduleTick(): void {
     if (this.#raft === undefined || this.#isStopped) return
-    this.#earliestTimer.set(Math.min(this.#raft.nextAt, this.#tickedAt + this.#raft.patienceMs * 0.4))
+    this.#earliestTimer.set(Math.min(this.#raft.nextAt, this.#tickedAt + this.#raft.leaderTimeoutMs * 0.4))
   }
 
   /**
    * Sends and persists Raft's pending output. Only one write is in flight, and later output is batched into the next
    * write.
    */
-  #turn(): void {
+  #processOutput(): void {
     const raft = this.#raft
     if (raft === undefined || this.#isBusy || this.#isStopped) return
     const output = raft.take()
     // A callback may propose an entry, whose write must not overtake this output.
     this.#isBusy = output !== undefined
-    this.#tellLeader(raft.role === 'leader' && !raft.mayAct ? undefined : raft.leader)
-    this.#arm()
+    this.#notifyLeaderChange(raft.role === 'leader' && !raft.isReadyLeader ? undefined : raft.leader)
+    this.#scheduleTick()
     if (output === undefined) return
     for (const { to, message } of output.messages) this.#send(to, RAFT_MESSAGE, message)
-    for (const to of output.snapshots) this.#sendCopy(to, raft)
-    if (output.state !== undefined) this.#hard = output.state
+    for (const to of output.snapshots) this.#sendSnapshot(to, raft)
+    if (output.state !== undefined) this.#hardState = output.state
     const isNew = output.state !== undefined || output.entries.length > 0
-    if (!isNew) return this.#synced(raft, output)
-    this.#parts.disk.write(this.#generation, this.#hard, output).then(
+    if (!isNew) return this.#onSynced(raft, output)
+    this.#parts.disk.write(this.#generation, this.#hardState, output).then(
       () => {
         this.#isBusy = false
-        if (this.#raft === raft) this.#synced(raft, output)
-        else this.#turn()
+        if (this.#raft === raft) this.#onSynced(raft, output)
+        else this.#processOutput()
       },
       (error: unknown) => this.#parts.failed(error),
     )
@@ -390,7 +399,7 @@ export class Group {
    * Completes an output after its sync. Callbacks may submit new requests, which wait until the whole output is
    * applied.
    */
-  #synced(raft: Raft, output: RaftOutput): void {
+  #onSynced(raft: Raft, output: RaftOutput): void {
     this.#isBusy = true
     for (const { to, message } of output.afterSync) this.#send(to, RAFT_MESSAGE, message)
     for (const [i, entry] of output.committed.entries()) {
@@ -409,7 +418,7 @@ export class Group {
     raft.synced(output.number)
     this.#compact(raft)
     this.#isBusy = false
-    this.#turn()
+    this.#processOutput()
   }
 
   #compact(raft: Raft): void {
@@ -425,15 +434,15 @@ export class Group {
     return { index, term: log.termAt(index) ?? log.base.term, voters: log.votersAt(index) }
   }
 
-  #tellLeader(leader: string | undefined): void {
+  #notifyLeaderChange(leader: string | undefined): void {
     if (leader === this.#leader) return
     this.#leader = leader
     // Only the next leader knows whether the pending proposals were committed, so requesters must retry there.
-    if (leader !== this.#parts.self) this.#refuseProposed()
-    this.#parts.ledBy(leader)
+    if (leader !== this.#parts.self) this.#rejectProposals()
+    this.#parts.leaderChanged(leader)
   }
 
-  #refuseProposed(): void {
+  #rejectProposals(): void {
     for (const index of this.#proposed.keys()) this.#parts.applied(index, undefined)
     this.#proposed.clear()
   }
@@ -444,39 +453,39 @@ export class Group {
   #send<T>(to: string, layout: Layout<T>, body: T): void {
     const out = new ByteWriter(256)
     GENERATION.write(out, this.#generation)
-    isOne.write(out, Object.is(layout, COPY))
+    lenientBool.write(out, Object.is(layout, SNAPSHOT))
     layout.write(out, body)
     this.#parts.send(to, out.take())
   }
 
-  #sendCopy(to: string, raft: Raft): void {
-    this.#copying.set(to, this.#parts.clock.monotonic())
-    this.#send(to, COPY, { term: raft.term, base: this.#baseNow(raft), state: this.#epochs.encode() })
+  #sendSnapshot(to: string, raft: Raft): void {
+    this.#snapshotSentAt.set(to, this.#parts.clock.monotonic())
+    this.#send(to, SNAPSHOT, { term: raft.term, base: this.#baseNow(raft), state: this.#epochs.encode() })
   }
 
   /** Installs a snapshot. It takes effect only after it is synced. */
-  #receiveCopy(from: string, { term, base, state }: ValueOf<typeof COPY>): void {
+  #receiveSnapshot(from: string, { term, base, state }: ValueOf<typeof SNAPSHOT>): void {
     const epochs = Epochs.decode(state)
-    const raft = this.#raft ?? this.#begin(new RaftLog(this.#firstBase()))
+    const raft = this.#raft ?? this.#startRaft(new RaftLog(this.#firstBase()))
     // Dropping the snapshot is safe, because the leader resends it after a timeout.
     if (this.#isBusy || term < raft.term) return
     if (base.index <= raft.commit) {
       raft.restore(from, term, base)
-      return this.#turn()
+      return this.#processOutput()
     }
     this.#isBusy = true
-    const hard = term > this.#hard.term ? { term, vote: undefined } : this.#hard
+    const hard = term > this.#hardState.term ? { term, vote: undefined } : this.#hardState
     // Entries that continue the snapshot may be acknowledged, so they must survive a crash.
     const keepsLater = raft.log.termAt(base.index) === base.term
     this.#parts.disk.replace(this.#generation, hard, base, state, keepsLater).then(
       () => {
         this.#isBusy = false
-        if (this.#raft !== raft) return this.#turn()
-        this.#hard = hard
+        if (this.#raft !== raft) return this.#processOutput()
+        this.#hardState = hard
         this.#epochs = epochs
         this.#applied = base.index
         raft.restore(from, term, base)
-        this.#turn()
+        this.#processOutput()
       },
       (error: unknown) => this.#parts.failed(error),
     )
@@ -487,7 +496,7 @@ export class Group {
  * Merges two voter reports. A proposed change is dropped once its index has been applied, or an entry of a later term
  * has been committed.
  */
-function merged(a: KnownVoters, b: KnownVoters): KnownVoters {
+function mergeKnownVoters(a: KnownVoters, b: KnownVoters): KnownVoters {
   if (a.generation !== b.generation) return a.generation > b.generation ? a : b
   const newer = b.index > a.index ? b : a
   const [proposed] = [a, b]
@@ -506,7 +515,7 @@ export function firstVotersOf(founders: readonly string[]): readonly string[] {
 // one, because two voters would tolerate no failure. A replacement first catches up as a learner. The lost voter is
 // then removed, and the learner is promoted.
 
-export interface GroupStore {
+export interface GroupMember {
   readonly store: string
   readonly isLive: boolean
 }
@@ -522,7 +531,7 @@ interface VotersNow extends Voters {
  * Returns the next configuration for the leader to propose, or undefined if no change is needed or possible yet.
  * `stores` lists the members that are not `gone`.
  */
-function nextVoters(now: VotersNow, stores: readonly GroupStore[], copies: number): Voters | undefined {
+function nextVoters(now: VotersNow, stores: readonly GroupMember[], copies: number): Voters | undefined {
   const { voters, learners, self } = now
   const size = stores.length >= 5 && copies >= 5 ? 5 : stores.length >= 3 ? 3 : 1
   const isThere = (id: string): boolean => stores.some(({ store }) => store === id)

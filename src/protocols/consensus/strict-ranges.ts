@@ -11,7 +11,7 @@ import { CarillonError } from '../../errors.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { EpochService } from './epoch-client.ts'
-import type { EpochAnswer, EpochStep, Marks } from './epochs.ts'
+import type { EpochResult, EpochStep, Marks } from './epochs.ts'
 
 export interface Tenures {
   /** Starts a tenure if everything up to the marks is applied. Otherwise returns false, and is called again after each turn. */
@@ -74,18 +74,18 @@ const IN_FLIGHT_MAX = 2
  * The delay before a node takes back an epoch that it has lost, ms. It keeps two owners from taking the epoch from each other in a loop. It
  * also gives a node that was partitioned time to learn which members are live, so that it does not declare their attempts lost.
  */
-const AGAIN_MS = 2000
+const REACQUIRE_DELAY_MS = 2000
 /** A second loss of an epoch within this time shows that two nodes compete for it, ms. */
 const CONTESTED_MS = 10_000
 /** How long Raft has to confirm an epoch, ms. An election fits into this time. */
-const CHECK_MS = 3000
+const EPOCH_CHECK_TIMEOUT_MS = 3000
 const LONG_AGO = Number.NEGATIVE_INFINITY
 
 export class StrictRanges {
   readonly #parts: StrictRangesParts
   readonly #ranges = new Map<number, StrictRange>()
   readonly #wanted = new Set<number>()
-  readonly #lacking = new Set<number>()
+  readonly #catchingUp = new Set<number>()
   #commits: CommitRequest[] = []
   #inFlight = 0
   /** In the order of their deadlines. */
@@ -105,7 +105,7 @@ export class StrictRanges {
   /** Whether strict work may start in the range. If this node owns the range and lacks the epoch, it starts to acquire it. */
   isHeld(range: number): boolean {
     if (this.#ranges.get(range)?.state === 'held') return !this.#parts.tenures.isStalled(range)
-    this.#want(range)
+    this.#requestEpoch(range)
     return false
   }
 
@@ -121,18 +121,18 @@ export class StrictRanges {
   /** Some node has held this epoch. If it is later than this node's own, the tenure is over. */
   noticeEpoch(range: number, epoch: number): void {
     const known = this.#ranges.get(range)
-    if (known?.state === 'held' && epoch > known.epoch) this.#lost(range, epoch)
+    if (known?.state === 'held' && epoch > known.epoch) this.#onEpochLost(range, epoch)
   }
 
   refusal(range: number): CarillonError | undefined {
     if (this.isHeld(range)) return undefined
     return new CarillonError(
       'NOT_OWNER',
-      `At-most-once and exactly-once tasks are unavailable: ${this.#why(range)}. Retry later.`,
+      `At-most-once and exactly-once tasks are unavailable: ${this.#unavailableReason(range)}. Retry later.`,
     )
   }
 
-  #why(range: number): string {
+  #unavailableReason(range: number): string {
     const state = this.#ranges.get(range)?.state
     const missed = this.#parts.missed()
     if (missed.length > 0)
@@ -145,22 +145,23 @@ export class StrictRanges {
 
   /** This node has become the owner of these ranges. */
   acquired(ranges: readonly number[]): void {
-    if (this.isInUse || this.#parts.service.group.isUsed) for (const range of ranges) this.#want(range)
+    if (this.isInUse || this.#parts.service.group.isUsed)
+      for (const range of ranges) this.#requestEpoch(range)
   }
 
   /** This node no longer owns the range. */
   released(range: number): void {
     const known = this.#ranges.get(range)
     if (known === undefined) return
-    this.#end(range)
+    this.#endTenure(range)
     this.#wanted.delete(range)
     known.wasHolder = false
   }
 
   /** Ends the tenure, and acquires the next epoch. */
   renew(range: number): void {
-    this.#end(range)
-    this.#want(range)
+    this.#endTenure(range)
+    this.#requestEpoch(range)
   }
 
   /** Without a majority of the voters nothing can commit, and another node may hold the epochs by now. */
@@ -184,9 +185,9 @@ export class StrictRanges {
   /** Asks the voters whether this node still holds the epoch. The answer is also false if they do not reply in time. */
   look(range: number, done: (isHeld: boolean) => void): void {
     if (!this.isHeld(range)) return done(false)
-    const check = { range, until: this.#parts.clock.monotonic() + CHECK_MS, done }
+    const check = { range, until: this.#parts.clock.monotonic() + EPOCH_CHECK_TIMEOUT_MS, done }
     this.#checks.add(check)
-    this.#earliestTimer.by(check.until)
+    this.#earliestTimer.fireBy(check.until)
     this.#parts.requestTurnEnd()
   }
 
@@ -205,11 +206,11 @@ export class StrictRanges {
   }
 
   /** Requests the epochs of all owned ranges. Otherwise, the first call in each range would be rejected and retried. */
-  #wantAll(): void {
-    for (let range = 0; range < this.#parts.rangeCount; range++) this.#want(range)
+  #requestAllEpochs(): void {
+    for (let range = 0; range < this.#parts.rangeCount; range++) this.#requestEpoch(range)
   }
 
-  #want(range: number): void {
+  #requestEpoch(range: number): void {
     if (this.#hasResigned || !this.#parts.owns(range)) return
     let known = this.#ranges.get(range)
     if (known === undefined) {
@@ -222,12 +223,12 @@ export class StrictRanges {
     this.#parts.requestTurnEnd()
   }
 
-  #end(range: number): void {
+  #endTenure(range: number): void {
     const known = this.#ranges.get(range) as StrictRange
     const wasHeld = known.state === 'held'
     known.state = 'none'
     known.asked = undefined
-    this.#lacking.delete(range)
+    this.#catchingUp.delete(range)
     if (wasHeld) this.#parts.tenures.end(range)
   }
 
@@ -237,10 +238,10 @@ export class StrictRanges {
   }
 
   #beginTenures(): void {
-    for (const range of this.#lacking) {
+    for (const range of this.#catchingUp) {
       const known = this.#ranges.get(range) as StrictRange
       if (!this.#parts.tenures.begin(range, known.epoch, known.needs)) continue
-      this.#lacking.delete(range)
+      this.#catchingUp.delete(range)
       known.state = 'held'
       known.wasHolder = true
     }
@@ -256,7 +257,7 @@ export class StrictRanges {
     for (const range of this.#wanted) {
       const known = this.#ranges.get(range) as StrictRange
       if (known.againAt > now) {
-        this.#earliestTimer.by(known.againAt)
+        this.#earliestTimer.fireBy(known.againAt)
         continue
       }
       this.#wanted.delete(range)
@@ -266,21 +267,21 @@ export class StrictRanges {
     }
     if (steps.length === 0) return
     service.ask(steps, answers => {
-      if (!this.isInUse) this.#wantAll()
+      if (!this.isInUse) this.#requestAllEpochs()
       this.isInUse = true
-      for (const [i, answer] of answers.entries()) this.#acquired(steps[i] as EpochStep, answer)
+      for (const [i, answer] of answers.entries()) this.#onAcquireResult(steps[i] as EpochStep, answer)
       this.#parts.requestTurnEnd()
     })
   }
 
-  #acquired(step: EpochStep, { ok, epoch, marks }: EpochAnswer): void {
+  #onAcquireResult(step: EpochStep, { ok, epoch, marks }: EpochResult): void {
     const known = this.#ranges.get(step.range) as StrictRange
     if (known.asked !== step) return
-    if (!ok) return this.#lost(step.range, epoch)
+    if (!ok) return this.#onEpochLost(step.range, epoch)
     known.epoch = epoch
     known.state = 'lacking'
     known.needs = marks
-    this.#lacking.add(step.range)
+    this.#catchingUp.add(step.range)
   }
 
   /** One Raft entry commits the waiting proposals of all ranges. */
@@ -300,7 +301,7 @@ export class StrictRanges {
       for (const [i, answer] of answers.entries()) {
         const { range, epoch, committed } = latest[i] as CommitRequest
         if (answer.ok) committed()
-        else if (this.#holds(range, epoch)) this.#lost(range, answer.epoch)
+        else if (this.#holds(range, epoch)) this.#onEpochLost(range, answer.epoch)
       }
       this.#parts.requestTurnEnd()
     })
@@ -316,19 +317,19 @@ export class StrictRanges {
     this.#parts.service.ask(steps, answers => {
       this.#isChecking = false
       const holds = (range: number): boolean => this.#holds(range, epochs.get(range) as number)
-      for (const { ok, range, epoch } of answers) if (!ok && holds(range)) this.#lost(range, epoch)
+      for (const { ok, range, epoch } of answers) if (!ok && holds(range)) this.#onEpochLost(range, epoch)
       for (const check of checks) if (this.#checks.delete(check)) check.done(holds(check.range))
       this.#parts.requestTurnEnd()
     })
   }
 
   /** Handles the discovery that the range's epoch differs from the one that this node assumed. */
-  #lost(range: number, epoch: number): void {
+  #onEpochLost(range: number, epoch: number): void {
     const { clock, seesAll } = this.#parts
     const known = this.#ranges.get(range) as StrictRange
     if (known.wasHolder) {
       const now = clock.monotonic()
-      if (!seesAll() || now - known.lostAt < CONTESTED_MS) known.againAt = now + AGAIN_MS
+      if (!seesAll() || now - known.lostAt < CONTESTED_MS) known.againAt = now + REACQUIRE_DELAY_MS
       known.lostAt = now
       known.wasHolder = false
     }
@@ -340,7 +341,7 @@ export class StrictRanges {
     const now = this.#parts.clock.monotonic()
     for (const check of this.#checks) {
       if (check.until > now) {
-        this.#earliestTimer.by(check.until)
+        this.#earliestTimer.fireBy(check.until)
         break
       }
       this.#checks.delete(check)

@@ -13,7 +13,7 @@
 
 import type { StoreId } from './view.ts'
 
-interface Case {
+interface Evidence {
   readonly boot: number
   /** Time of the last connection reset, if any. */
   resetAt: number | undefined
@@ -25,7 +25,7 @@ interface Case {
 export class CrashEvidence {
   readonly #self: StoreId
   readonly #staleMs: number
-  readonly #cases = new Map<StoreId, Case>()
+  readonly #evidence = new Map<StoreId, Evidence>()
 
   constructor(self: StoreId, staleMs: number) {
     this.#self = self
@@ -33,92 +33,94 @@ export class CrashEvidence {
   }
 
   /** Records that the connection to the member was reset. */
-  reset(store: StoreId, boot: number, now: number): void {
-    this.#case(store, boot).resetAt = now
+  recordReset(store: StoreId, boot: number, now: number): void {
+    this.#evidenceFor(store, boot).resetAt = now
   }
 
   /** Records a refused dial. Returns true if this node has just become a witness. */
-  refused(store: StoreId, boot: number, now: number): boolean {
-    const found = this.#case(store, boot)
+  recordRefusedDial(store: StoreId, boot: number, now: number): boolean {
+    const found = this.#evidenceFor(store, boot)
     if (found.boot !== boot) return false
     found.refusedAt = now
-    return this.#cast(found, now)
+    return this.#tryCastVote(found, now)
   }
 
   /** Counts another node's vote. True if that makes this node a witness, too. */
   vote(store: StoreId, boot: number, voter: StoreId, now: number): boolean {
-    const found = this.#case(store, boot)
+    const found = this.#evidenceFor(store, boot)
     if (found.boot !== boot) return false
     found.votes.set(voter, now)
-    return this.#cast(found, now)
+    return this.#tryCastVote(found, now)
   }
 
   /** Withdraws this node's own evidence, because the member has sent a frame or reconnected. */
-  heard(store: StoreId): void {
-    const found = this.#cases.get(store)
+  markAlive(store: StoreId): void {
+    const found = this.#evidence.get(store)
     if (found === undefined) return
     found.resetAt = undefined
     found.refusedAt = undefined
     found.votes.delete(this.#self)
-    if (found.votes.size === 0) this.#cases.delete(store)
+    if (found.votes.size === 0) this.#evidence.delete(store)
   }
 
   witnesses(store: StoreId, boot: number, now: number): number {
-    const found = this.#cases.get(store)
+    const found = this.#evidence.get(store)
     if (found === undefined || found.boot !== boot) return 0
     let count = 0
-    for (const voter of found.votes.keys()) if (this.#fresh(found, voter, now)) count++
+    for (const voter of found.votes.keys()) if (this.#hasRecentVote(found, voter, now)) count++
     return count
   }
 
   /** Returns the members whose crash this node has witnessed. */
-  seen(now: number): StoreId[] {
-    return [...this.#cases].flatMap(([store, found]) => (this.#fresh(found, this.#self, now) ? store : []))
+  witnessedCrashes(now: number): StoreId[] {
+    return [...this.#evidence].flatMap(([store, found]) =>
+      this.#hasRecentVote(found, this.#self, now) ? store : [],
+    )
   }
 
   /** Returns true if a refused redial would now make this node a witness. */
-  waits(store: StoreId, now: number): boolean {
-    const found = this.#cases.get(store)
+  awaitsRedial(store: StoreId, now: number): boolean {
+    const found = this.#evidence.get(store)
     return (
       found?.resetAt !== undefined && now - found.resetAt <= this.#staleMs && !found.votes.has(this.#self)
     )
   }
 
   forget(store: StoreId): void {
-    this.#cases.delete(store)
+    this.#evidence.delete(store)
   }
 
   /** Drops expired evidence. There is at most one entry per member. */
   prune(now: number): void {
-    for (const [store, found] of this.#cases) {
+    for (const [store, found] of this.#evidence) {
       const newest = Math.max(
         found.resetAt ?? -Infinity,
         found.refusedAt ?? -Infinity,
         ...found.votes.values(),
       )
-      if (now - newest > this.#staleMs) this.#cases.delete(store)
+      if (now - newest > this.#staleMs) this.#evidence.delete(store)
     }
   }
 
-  #cast(found: Case, now: number): boolean {
+  #tryCastVote(found: Evidence, now: number): boolean {
     const recent = (at: number | undefined) => at !== undefined && now - at <= this.#staleMs
-    if (!recent(found.refusedAt) || this.#fresh(found, this.#self, now)) return false
-    const seenByOther = [...found.votes.keys()].some(voter => this.#fresh(found, voter, now))
+    if (!recent(found.refusedAt) || this.#hasRecentVote(found, this.#self, now)) return false
+    const seenByOther = [...found.votes.keys()].some(voter => this.#hasRecentVote(found, voter, now))
     if (!recent(found.resetAt) && !seenByOther) return false
     found.votes.set(this.#self, now)
     return true
   }
 
-  #fresh(found: Case, voter: StoreId, now: number): boolean {
+  #hasRecentVote(found: Evidence, voter: StoreId, now: number): boolean {
     const at = found.votes.get(voter)
     return at !== undefined && now - at <= this.#staleMs
   }
 
-  #case(store: StoreId, boot: number): Case {
-    const found = this.#cases.get(store)
+  #evidenceFor(store: StoreId, boot: number): Evidence {
+    const found = this.#evidence.get(store)
     if (found !== undefined && found.boot >= boot) return found
-    const made: Case = { boot, resetAt: undefined, refusedAt: undefined, votes: new Map() }
-    this.#cases.set(store, made)
+    const made: Evidence = { boot, resetAt: undefined, refusedAt: undefined, votes: new Map() }
+    this.#evidence.set(store, made)
     return made
   }
 }

@@ -16,7 +16,7 @@
 
 import type { Random } from '../../ports/random.ts'
 import { Suspicion } from './suspicion.ts'
-import { stretched, type Timings } from './timings.ts'
+import { scaleByHealth, type Timings } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
 /** Maximum confirmations tracked per suspicion. More would not shorten its timeout. */
@@ -34,7 +34,7 @@ const INDIRECT_ROUNDS_MIN = 3
  * A tick that is this late indicates a suspension. It must not exceed replication's `asleepMs`, after which a node
  * activates its ranges again.
  */
-const ASLEEP_MS = 3000
+const SUSPENSION_MS = 3000
 
 /** Callbacks that the detector invokes synchronously. */
 export interface DetectorActions {
@@ -95,7 +95,7 @@ export class Detector {
   readonly #probes = new Map<number, Probe>()
   readonly #indirectProbes = new Map<number, IndirectProbe>()
   readonly #suspicions = new Map<StoreId, Suspicion>()
-  readonly #heardAt = new Map<StoreId, number>()
+  readonly #lastFrameAt = new Map<StoreId, number>()
   #seq = 0
   #nextProbeAt: number
   #nextExtraAt = 0
@@ -137,13 +137,13 @@ export class Detector {
 
   removed(store: StoreId): void {
     this.#order.remove(store)
-    this.#heardAt.delete(store)
+    this.#lastFrameAt.delete(store)
     if (this.#suspicions.has(store)) this.#clearSuspicion(store)
   }
 
   /** Records that a frame arrived directly from the member. */
   markAlive(store: StoreId, now: number): void {
-    this.#heardAt.set(store, now)
+    this.#lastFrameAt.set(store, now)
     const suspicion = this.#suspicions.get(store)
     if (suspicion?.withdraw(this.#options.self) === true) this.#clearSuspicion(store)
   }
@@ -162,7 +162,7 @@ export class Detector {
   }
 
   /** Handles the acknowledgement of a direct or indirect probe. */
-  answered(seq: number, now: number): void {
+  onAck(seq: number, now: number): void {
     const probeFor = this.#indirectProbes.get(seq)
     if (probeFor !== undefined) {
       this.#indirectProbes.delete(seq)
@@ -172,7 +172,7 @@ export class Detector {
     const probe = this.#probes.get(seq)
     if (probe === undefined) return
     this.#probes.delete(seq)
-    this.#health.answered()
+    this.#health.onAck()
     this.markAlive(probe.store, now)
   }
 
@@ -207,26 +207,26 @@ export class Detector {
   }
 
   /** Call every `beatMs` while `isWaiting`, and otherwise when a probe is due. `lateMs` is how late this call is. */
-  beat(now: number, lateMs: number): void {
+  tick(now: number, lateMs: number): void {
     const { timings } = this.#options
     if (lateMs > timings.lateMsMax) {
       this.#health.late(lateMs / timings.ackMs)
-      if (lateMs < ASLEEP_MS) this.#postpone(lateMs)
+      if (lateMs < SUSPENSION_MS) this.#postpone(lateMs)
       else this.#forgetProbes()
     }
-    this.#beatIndirectProbes(now)
+    this.#tickIndirectProbes(now)
     for (const [seq, probe] of this.#probes) {
-      if (now >= probe.failBy) this.#fail(seq, probe, now)
-      else if (now >= probe.ackBy && !probe.indirect) this.#askOthers(seq, probe)
+      if (now >= probe.failBy) this.#onProbeTimeout(seq, probe, now)
+      else if (now >= probe.ackBy && !probe.indirect) this.#probeIndirectly(seq, probe)
     }
     if (now >= this.#nextProbeAt) this.#probeNext(now)
     if (now >= this.#nextExtraAt) this.#probeSuspects(now)
-    for (const [store, suspicion] of this.#suspicions) this.#judge(store, suspicion, now)
+    for (const [store, suspicion] of this.#suspicions) this.#expireSuspicion(store, suspicion, now)
   }
 
   #probeNext(now: number): void {
     const { timings } = this.#options
-    const interval = stretched(timings.probeMs, this.#health.score)
+    const interval = scaleByHealth(timings.probeMs, this.#health.score)
     const restMs = this.#suspicions.size === 0 ? (this.#options.restMs?.() ?? 0) : 0
     this.#nextProbeAt = now + Math.max(interval, restMs)
     const store = this.#order.next()
@@ -235,7 +235,7 @@ export class Detector {
     this.#probes.set(seq, {
       store,
       startedAt: now,
-      ackBy: now + stretched(timings.ackMs, this.#health.score),
+      ackBy: now + scaleByHealth(timings.ackMs, this.#health.score),
       failBy: now + interval,
       helpers: 0,
       nacks: 0,
@@ -245,7 +245,7 @@ export class Detector {
     this.#actions.ping(store, seq)
   }
 
-  #askOthers(seq: number, probe: Probe): void {
+  #probeIndirectly(seq: number, probe: Probe): void {
     probe.indirect = true
     const helpers = this.#helpersFor(probe.store)
     probe.helpers = helpers.length
@@ -268,14 +268,14 @@ export class Detector {
     return chosen
   }
 
-  #fail(seq: number, probe: Probe, now: number): void {
+  #onProbeTimeout(seq: number, probe: Probe, now: number): void {
     this.#probes.delete(seq)
     if (probe.isExtra) return
     this.#health.probeFailed(probe.helpers, probe.helpers - probe.nacks)
     const record = this.#actions.record(probe.store)
     if (record === undefined || record.state !== 'live') return
     // The member sent another frame during the probe, so the missing acknowledgement was only packet loss.
-    if ((this.#heardAt.get(probe.store) ?? -Infinity) >= probe.startedAt) return
+    if ((this.#lastFrameAt.get(probe.store) ?? -Infinity) >= probe.startedAt) return
     if (this.#suspicion(record, now).confirmOwn(this.#options.self, now)) this.#actions.confirmed(record)
   }
 
@@ -297,12 +297,12 @@ export class Detector {
       // easily defeat an indirect probe, so repeat it throughout the suspicion.
       const areFew = this.#actions.helpers(store).length < timings.indirectProbeCount
       if (!areFew && this.#endsAt(suspicion, now) > soon) continue
-      suspicion.askedThrough(now)
-      this.#askThroughOthers(store, now)
+      suspicion.recordIndirectProbe(now)
+      this.#startExtraProbe(store, now)
     }
   }
 
-  #askThroughOthers(store: StoreId, now: number): void {
+  #startExtraProbe(store: StoreId, now: number): void {
     const { probeMs } = this.#options.timings
     const seq = this.#nextSeq()
     const probe: Probe = {
@@ -316,17 +316,17 @@ export class Detector {
       isExtra: true,
     }
     this.#probes.set(seq, probe)
-    this.#askOthers(seq, probe)
+    this.#probeIndirectly(seq, probe)
   }
 
-  #judge(store: StoreId, suspicion: Suspicion, now: number): void {
+  #expireSuspicion(store: StoreId, suspicion: Suspicion, now: number): void {
     if (now < this.#endsAt(suspicion, now)) return
     const record = this.#actions.record(store)
-    const heard = (this.#heardAt.get(store) ?? -Infinity) >= suspicion.startedAt
-    const hasAsked = suspicion.hadAnswers(INDIRECT_ROUNDS_MIN, now, this.#options.timings.ackMs)
-    if (record !== undefined && !heard && !hasAsked) return
+    const hadContact = (this.#lastFrameAt.get(store) ?? -Infinity) >= suspicion.startedAt
+    const hasAsked = suspicion.hasProbedIndirectly(INDIRECT_ROUNDS_MIN, now, this.#options.timings.ackMs)
+    if (record !== undefined && !hadContact && !hasAsked) return
     this.#suspicions.delete(store)
-    if (record === undefined || heard) this.#actions.cleared(store)
+    if (record === undefined || hadContact) this.#actions.cleared(store)
     else this.#actions.failed(record)
   }
 
@@ -334,7 +334,7 @@ export class Detector {
     return suspicion.endsAt(now, this.#actions.liveCount(), this.#options.timings)
   }
 
-  #beatIndirectProbes(now: number): void {
+  #tickIndirectProbes(now: number): void {
     for (const [seq, probeFor] of this.#indirectProbes) {
       if (now >= probeFor.nackAt && !probeFor.nacked) {
         probeFor.nacked = true
@@ -399,7 +399,7 @@ export class LocalHealth {
   }
 
   /** A probe was answered in time. */
-  answered(): void {
+  onAck(): void {
     this.#add(-1)
   }
 

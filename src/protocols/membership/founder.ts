@@ -10,36 +10,36 @@
 import type { Network } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
 import {
-  Founding,
-  type FoundingEffect,
-  type FoundingMessage,
-  type FoundingState,
-  type FoundingValue,
-  keptOnceIf,
+  type BootstrapDecision,
+  type BootstrapEffect,
+  type BootstrapMessage,
+  BootstrapPaxos,
+  type BootstrapState,
+  markUnreplicatedIf,
 } from './founding.ts'
 import type { Members } from './members.ts'
-import type { FreshPeer, MemberHello, RefusalCode } from './messages.ts'
+import type { FreshPeer, MemberHello, RejectionCode } from './messages.ts'
 import type { MembershipOptions } from './options.ts'
 import type { Peers } from './peers.ts'
 import type { MembershipDisk } from './persistence.ts'
-import { foundingQuorum, type Timings } from './timings.ts'
+import { bootstrapQuorum, type Timings } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
-interface FounderParts {
+interface BootstrapperParts {
   readonly random: Random
   readonly members: Members
   readonly peers: Peers
   readonly disk: MembershipDisk
-  readonly search: Pick<MeshSearch, 'mayFound'>
-  send(node: string, message: FoundingMessage): void
+  readonly search: Pick<MeshSearch, 'mayBootstrap'>
+  send(node: string, message: BootstrapMessage): void
 }
 
-interface FounderActions {
-  decided(value: FoundingValue): void
-  refused(code: RefusalCode, line: string): void
+interface BootstrapperActions {
+  decided(value: BootstrapDecision): void
+  refused(code: RejectionCode, reason: string): void
 }
 
-interface FounderOptions {
+interface BootstrapperOptions {
   readonly self: StoreId
   readonly expect: number
   readonly ranges: number
@@ -53,11 +53,11 @@ interface FounderOptions {
   readonly seeded: boolean
 }
 
-export class Founder {
-  readonly #options: FounderOptions
-  readonly #parts: FounderParts
-  readonly #actions: FounderActions
-  readonly #founding: Founding
+export class Bootstrapper {
+  readonly #options: BootstrapperOptions
+  readonly #parts: BootstrapperParts
+  readonly #actions: BootstrapperActions
+  readonly #paxos: BootstrapPaxos
   /** Addresses of the fresh members learned from hellos. */
   readonly #addresses = new Map<StoreId, readonly string[]>()
   readonly #startedAt: number
@@ -66,16 +66,16 @@ export class Founder {
   #stopped = false
 
   constructor(
-    parts: FounderParts,
-    options: FounderOptions,
-    actions: FounderActions,
-    state: FoundingState | undefined,
+    parts: BootstrapperParts,
+    options: BootstrapperOptions,
+    actions: BootstrapperActions,
+    state: BootstrapState | undefined,
     now: number,
   ) {
     this.#parts = parts
     this.#options = options
     this.#actions = actions
-    this.#founding = new Founding(options.self, options.expect, state)
+    this.#paxos = new BootstrapPaxos(options.self, options.expect, state)
     this.#startedAt = now
     this.#changedAt = now
   }
@@ -85,27 +85,27 @@ export class Founder {
   }
 
   /** Number of connected fresh members, including this one. */
-  get here(): number {
+  get connectedCount(): number {
     return this.#freshPeers().length + 1
   }
 
   /** True once this member has made a Paxos promise. It may then join only a mesh with the same `expect`. */
-  get bound(): boolean {
-    return this.#founding.bound
+  get hasPromised(): boolean {
+    return this.#paxos.hasPromised
   }
 
   /** True if this member has made no promise and knows no other fresh member. */
   get isAlone(): boolean {
-    return !this.bound && this.#founding.seen.size === 1
+    return !this.hasPromised && this.#paxos.seen.size === 1
   }
 
   get stopped(): boolean {
-    return this.#stopped || this.#founding.overfull
+    return this.#stopped || this.#paxos.hasTooManyParticipants
   }
 
   /** Returns the other known fresh members, for the hello message. */
   fresh(): FreshPeer[] {
-    return [...this.#founding.seen]
+    return [...this.#paxos.seen]
       .filter(store => store !== this.#options.self)
       .map(store => ({ store, addresses: this.#addresses.get(store) ?? [] }))
   }
@@ -116,31 +116,31 @@ export class Founder {
   }
 
   /** Handles a hello from a fresh member. */
-  met(hello: MemberHello, now: number): void {
+  onHello(hello: MemberHello, now: number): void {
     if (hello.expect !== this.#options.expect) return
-    this.#meet(hello.record.store, hello.record.addresses, now)
-    for (const { store, addresses } of hello.fresh) this.#meet(store, addresses, now)
-    this.#checkRoom()
+    this.#addParticipant(hello.record.store, hello.record.addresses, now)
+    for (const { store, addresses } of hello.fresh) this.#addParticipant(store, addresses, now)
+    this.#checkParticipantLimit()
   }
 
   /** Stops participating, because more than `expect` fresh members were seen. */
-  stop(line: string): void {
+  stop(reason: string): void {
     if (this.#stopped) return
     this.#stopped = true
-    this.#actions.refused('TOO_MANY_FRESH', line)
+    this.#actions.refused('TOO_MANY_FRESH', reason)
   }
 
-  receive(from: StoreId, message: FoundingMessage, now: number): void {
+  receive(from: StoreId, message: BootstrapMessage, now: number): void {
     if (this.#stopped) return
     // It is safe not to respond yet, because the proposer retries.
-    const takesPart = this.#parts.search.mayFound(now)
-    this.#run(takesPart ? this.#founding.receive(from, message) : this.#founding.overhear(from, message))
-    this.#checkRoom()
+    const takesPart = this.#parts.search.mayBootstrap(now)
+    this.#run(takesPart ? this.#paxos.receive(from, message) : this.#paxos.recordParticipants(from, message))
+    this.#checkParticipantLimit()
   }
 
-  beat(now: number): void {
+  tick(now: number): void {
     if (this.stopped) return
-    if (!this.#parts.search.mayFound(now)) {
+    if (!this.#parts.search.mayBootstrap(now)) {
       this.#changedAt = now
       this.#proposeAt = undefined
       return
@@ -151,7 +151,7 @@ export class Founder {
     const all = count === expect && !(expect === 1 && seeded)
     const settled = now - this.#changedAt >= timings.foundingSettleMs
     const waited = now - this.#startedAt >= timings.foundingWaitMs
-    if (!settled || !(all || (waited && count >= foundingQuorum(expect)))) {
+    if (!settled || !(all || (waited && count >= bootstrapQuorum(expect)))) {
       this.#proposeAt = undefined
       return
     }
@@ -160,27 +160,27 @@ export class Founder {
     if (now < this.#proposeAt) return
     // Schedule a retry in case messages are lost. Jitter keeps two proposers from preempting each other forever.
     this.#proposeAt = now + (2 + this.#parts.random.float() * 2 * expect) * timings.helloMs
-    this.#run(this.#founding.propose(this.#valueOf(peers)))
+    this.#run(this.#paxos.propose(this.#valueOf(peers)))
   }
 
-  #valueOf(peers: readonly MemberRecord[]): FoundingValue {
+  #valueOf(peers: readonly MemberRecord[]): BootstrapDecision {
     const { expect, ranges, replicas, isAdoptable } = this.#options
     const founders = [this.#parts.members.own, ...peers].sort((a, b) => (a.store < b.store ? -1 : 1))
     const value = { meshId: meshIdOf(this.#parts.random), expect, ranges, replicas, founders }
-    return keptOnceIf(isAdoptable, value)
+    return markUnreplicatedIf(isAdoptable, value)
   }
 
-  #meet(store: StoreId, addresses: readonly string[], now: number): void {
+  #addParticipant(store: StoreId, addresses: readonly string[], now: number): void {
     if (store === this.#options.self) return
-    if (this.#founding.meet(store)) this.#changedAt = now
-    if (this.#founding.seen.has(store) && addresses.length > 0) this.#addresses.set(store, addresses)
+    if (this.#paxos.addParticipant(store)) this.#changedAt = now
+    if (this.#paxos.seen.has(store) && addresses.length > 0) this.#addresses.set(store, addresses)
   }
 
-  #checkRoom(): void {
-    if (!this.#founding.overfull) return
+  #checkParticipantLimit(): void {
+    if (!this.#paxos.hasTooManyParticipants) return
     const { expect } = this.#options
     this.stop(
-      `found at least ${this.#founding.seen.size} new nodes, but mesh.expect is ${expect}, so two separate meshes could form. Start only the expected number of nodes until the mesh has formed, or raise mesh.expect on all nodes`,
+      `found at least ${this.#paxos.seen.size} new nodes, but mesh.expect is ${expect}, so two separate meshes could form. Start only the expected number of nodes until the mesh has formed, or raise mesh.expect on all nodes`,
     )
   }
 
@@ -194,7 +194,7 @@ export class Founder {
     return fresh
   }
 
-  #send(to: StoreId, message: FoundingMessage): void {
+  #send(to: StoreId, message: BootstrapMessage): void {
     const peer = this.#parts.peers.of(to)
     if (peer !== undefined) this.#parts.send(peer.node, message)
   }
@@ -203,19 +203,19 @@ export class Founder {
    * Executes the effects, first syncing the state if it changed. Commits complete in order, so effects that wait for a
    * sync stay ordered.
    */
-  #run(effects: readonly FoundingEffect[]): void {
+  #run(effects: readonly BootstrapEffect[]): void {
     const persists = effects.some(effect => effect.type === 'persist')
-    if (!persists) return this.#act(effects)
-    this.#parts.disk.putFounding(this.#founding.state)
-    this.#parts.disk.commit(() => this.#act(effects))
+    if (!persists) return this.#executeEffects(effects)
+    this.#parts.disk.putBootstrapState(this.#paxos.state)
+    this.#parts.disk.commit(() => this.#executeEffects(effects))
   }
 
-  #act(effects: readonly FoundingEffect[]): void {
+  #executeEffects(effects: readonly BootstrapEffect[]): void {
     for (const effect of effects) {
       if (effect.type === 'send') this.#send(effect.to, effect.message)
       else if (effect.type === 'decided') this.#actions.decided(effect.value)
       else if (effect.type === 'broadcast') {
-        for (const store of this.#founding.seen) {
+        for (const store of this.#paxos.seen) {
           if (store !== this.#options.self) this.#send(store, effect.message)
         }
       }
@@ -234,36 +234,42 @@ function meshIdOf(random: Random): string {
 // it. It never bootstraps after seeing an existing mesh, because that mesh may return.
 
 /** Returns the bootstrap decision for a mesh with this member as its only founder. */
-export function foundedAlone(
+export function soloBootstrapDecision(
   random: Random,
   own: MemberRecord,
   { ranges, replicas, isAdoptable }: Pick<MembershipOptions, 'ranges' | 'replicas' | 'isAdoptable'>,
-): FoundingValue {
-  return keptOnceIf(isAdoptable, { meshId: meshIdOf(random), expect: 1, ranges, replicas, founders: [own] })
+): BootstrapDecision {
+  return markUnreplicatedIf(isAdoptable, {
+    meshId: meshIdOf(random),
+    expect: 1,
+    ranges,
+    replicas,
+    founders: [own],
+  })
 }
 
-interface LoneFounderOptions {
+interface SoloBootstrapperOptions {
   readonly foundsAlone: () => boolean
   readonly timings: Pick<Timings, 'foundingAloneMs'>
 }
 
-export class LoneFounder {
-  readonly #search: Pick<MeshSearch, 'mayFound' | 'seesMesh'>
-  readonly #options: LoneFounderOptions
+export class SoloBootstrapper {
+  readonly #search: Pick<MeshSearch, 'mayBootstrap' | 'seesMesh'>
+  readonly #options: SoloBootstrapperOptions
   /** The time since which `foundsAlone` has been continuously true. */
   #since: number | undefined
   #hasSeenMesh = false
 
-  constructor(search: Pick<MeshSearch, 'mayFound' | 'seesMesh'>, options: LoneFounderOptions) {
+  constructor(search: Pick<MeshSearch, 'mayBootstrap' | 'seesMesh'>, options: SoloBootstrapperOptions) {
     this.#search = search
     this.#options = options
   }
 
   /** Returns true when it is time to bootstrap. Call this on every tick, because changes between calls are missed. */
-  isTime(now: number): boolean {
+  shouldBootstrap(now: number): boolean {
     const { foundsAlone, timings } = this.#options
     this.#hasSeenMesh ||= this.#search.seesMesh
-    if (this.#hasSeenMesh || !foundsAlone() || !this.#search.mayFound(now)) {
+    if (this.#hasSeenMesh || !foundsAlone() || !this.#search.mayBootstrap(now)) {
       this.#since = undefined
       return false
     }
@@ -279,10 +285,10 @@ export class LoneFounder {
 // cannot block bootstrap. The trade-off is that a slower mesh is missed, and a second mesh may form.
 
 /** Number of hello intervals to wait for a connected peer's hello. Clients never send one. */
-const HELLOS = 3
+const HELLO_WAIT_INTERVALS = 3
 
 interface MeshSearchParts {
-  readonly network: Pick<Network, 'isSought'>
+  readonly network: Pick<Network, 'isFirstContactPending'>
   readonly peers: Peers
 }
 
@@ -296,7 +302,7 @@ export class MeshSearch {
   readonly #options: MeshSearchOptions
   readonly #startedAt: number
   /** Once true, this stays true. Later dials do not reopen the search. */
-  #hasLooked = false
+  #isSearchComplete = false
 
   /** Create the search just before dialing the `join` addresses. */
   constructor(parts: MeshSearchParts, options: MeshSearchOptions, now: number) {
@@ -305,18 +311,18 @@ export class MeshSearch {
     this.#startedAt = now
   }
 
-  mayFound(now: number): boolean {
-    this.#hasLooked ||= this.#isDone(now)
-    return this.#hasLooked && !this.seesMesh
+  mayBootstrap(now: number): boolean {
+    this.#isSearchComplete ||= this.#isDone(now)
+    return this.#isSearchComplete && !this.seesMesh
   }
 
   #isDone(now: number): boolean {
     const { join, timings } = this.#options
     if (now - this.#startedAt >= timings.foundingLookMs) return true
     const { network, peers } = this.#parts
-    if (join.some(address => network.isSought(address))) return false
-    for (const { hello, since } of peers.unmet)
-      if (hello === undefined && now - since < HELLOS * timings.helloMs) return false
+    if (join.some(address => network.isFirstContactPending(address))) return false
+    for (const { hello, since } of peers.handshaking)
+      if (hello === undefined && now - since < HELLO_WAIT_INTERVALS * timings.helloMs) return false
     return true
   }
 

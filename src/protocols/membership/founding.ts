@@ -19,7 +19,7 @@
  */
 
 import { invariant } from '../../errors.ts'
-import { foundingQuorum } from './timings.ts'
+import { bootstrapQuorum } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
 export interface Ballot {
@@ -27,7 +27,7 @@ export interface Ballot {
   readonly store: StoreId
 }
 
-export interface FoundingValue {
+export interface BootstrapDecision {
   /** 32 hex digits. */
   readonly meshId: string
   readonly expect: number
@@ -39,17 +39,20 @@ export interface FoundingValue {
 }
 
 /** Sets `isKeptOnce` if the stores support failover and `replicas` is 1. */
-export function keptOnceIf(isAdoptable: boolean | undefined, value: FoundingValue): FoundingValue {
+export function markUnreplicatedIf(
+  isAdoptable: boolean | undefined,
+  value: BootstrapDecision,
+): BootstrapDecision {
   return isAdoptable === true && value.replicas === 1 ? { ...value, isKeptOnce: true } : value
 }
 
 export interface Accepted {
   readonly ballot: Ballot
-  readonly value: FoundingValue
+  readonly value: BootstrapDecision
 }
 
 /** The Paxos acceptor's persistent state. */
-export interface FoundingState {
+export interface BootstrapState {
   readonly expect: number
   /** The known fresh members, including this one. */
   readonly seen: readonly StoreId[]
@@ -57,7 +60,7 @@ export interface FoundingState {
   readonly accepted: Accepted | undefined
 }
 
-export type FoundingMessage =
+export type BootstrapMessage =
   | {
       readonly type: 'prepare'
       readonly ballot: Ballot
@@ -73,30 +76,30 @@ export type FoundingMessage =
   | {
       readonly type: 'accept'
       readonly ballot: Ballot
-      readonly value: FoundingValue
+      readonly value: BootstrapDecision
       readonly seen: readonly StoreId[]
     }
   | { readonly type: 'accepted'; readonly ballot: Ballot }
   /** Rejects a ballot that is lower than the promised ballot. */
   | { readonly type: 'outvoted'; readonly ballot: Ballot; readonly promised: Ballot }
 
-export type FoundingEffect =
+export type BootstrapEffect =
   | { readonly type: 'persist' }
-  | { readonly type: 'send'; readonly to: StoreId; readonly message: FoundingMessage }
+  | { readonly type: 'send'; readonly to: StoreId; readonly message: BootstrapMessage }
   /** Sends the message to all other known fresh members. */
-  | { readonly type: 'broadcast'; readonly message: FoundingMessage }
-  | { readonly type: 'decided'; readonly value: FoundingValue }
+  | { readonly type: 'broadcast'; readonly message: BootstrapMessage }
+  | { readonly type: 'decided'; readonly value: BootstrapDecision }
 
 interface Proposal {
   readonly ballot: Ballot
-  readonly ours: FoundingValue
+  readonly ours: BootstrapDecision
   readonly promises: Map<StoreId, Accepted | undefined>
   /** Set once a majority has promised. */
-  value: FoundingValue | undefined
+  value: BootstrapDecision | undefined
   readonly accepts: Set<StoreId>
 }
 
-export class Founding {
+export class BootstrapPaxos {
   readonly #self: StoreId
   readonly #expect: number
   readonly #seen: Set<StoreId>
@@ -104,7 +107,7 @@ export class Founding {
   #accepted: Accepted | undefined
   #proposal: Proposal | undefined
 
-  constructor(self: StoreId, expect: number, state?: FoundingState) {
+  constructor(self: StoreId, expect: number, state?: BootstrapState) {
     invariant(state === undefined || state.expect === expect, 'a store takes part under one expect')
     this.#self = self
     this.#expect = expect
@@ -115,7 +118,7 @@ export class Founding {
   }
 
   /** The state to be synced. */
-  get state(): FoundingState {
+  get state(): BootstrapState {
     return {
       expect: this.#expect,
       seen: [...this.#seen],
@@ -125,7 +128,7 @@ export class Founding {
   }
 
   /** True once this member has made a promise. */
-  get bound(): boolean {
+  get hasPromised(): boolean {
     return this.#promised !== undefined
   }
 
@@ -134,21 +137,21 @@ export class Founding {
   }
 
   /** True if more than `expect` fresh members are known. */
-  get overfull(): boolean {
+  get hasTooManyParticipants(): boolean {
     return this.#seen.size > this.#expect
   }
 
   /** Adds a fresh member, and returns true if it was added. At most `expect` + 1 members are tracked. */
-  meet(store: StoreId): boolean {
-    if (this.#seen.has(store) || this.overfull) return false
+  addParticipant(store: StoreId): boolean {
+    if (this.#seen.has(store) || this.hasTooManyParticipants) return false
     this.#seen.add(store)
     return true
   }
 
   /** Starts Paxos phase 1 with a ballot above all known ballots. */
-  propose(ours: FoundingValue): FoundingEffect[] {
-    invariant(ours.founders.length >= foundingQuorum(this.#expect), 'the founders are at least a quorum')
-    if (this.overfull) return []
+  propose(ours: BootstrapDecision): BootstrapEffect[] {
+    invariant(ours.founders.length >= bootstrapQuorum(this.#expect), 'the founders are at least a quorum')
+    if (this.hasTooManyParticipants) return []
     const ballot = { counter: (this.#promised?.counter ?? 0) + 1, store: this.#self }
     this.#promised = ballot
     const proposal: Proposal = {
@@ -159,20 +162,20 @@ export class Founding {
       accepts: new Set(),
     }
     this.#proposal = proposal
-    const message: FoundingMessage = { type: 'prepare', ballot, expect: this.#expect, seen: [...this.#seen] }
+    const message: BootstrapMessage = { type: 'prepare', ballot, expect: this.#expect, seen: [...this.#seen] }
     return [{ type: 'persist' }, { type: 'broadcast', message }, ...this.#choose(proposal)]
   }
 
   /** Records the members that the message names (F3), without otherwise acting on it. */
-  overhear(from: StoreId, message: FoundingMessage): FoundingEffect[] {
-    this.meet(from)
-    if ('seen' in message) for (const store of message.seen) this.meet(store)
-    return this.overfull && this.bound ? [{ type: 'persist' }] : []
+  recordParticipants(from: StoreId, message: BootstrapMessage): BootstrapEffect[] {
+    this.addParticipant(from)
+    if ('seen' in message) for (const store of message.seen) this.addParticipant(store)
+    return this.hasTooManyParticipants && this.hasPromised ? [{ type: 'persist' }] : []
   }
 
-  receive(from: StoreId, message: FoundingMessage): FoundingEffect[] {
-    const effects = this.overhear(from, message)
-    if (this.overfull) return effects
+  receive(from: StoreId, message: BootstrapMessage): BootstrapEffect[] {
+    const effects = this.recordParticipants(from, message)
+    if (this.hasTooManyParticipants) return effects
     switch (message.type) {
       case 'prepare':
         return this.#onPrepare(from, message.ballot, message.expect)
@@ -187,14 +190,14 @@ export class Founding {
     }
   }
 
-  #onPrepare(from: StoreId, ballot: Ballot, expect: number): FoundingEffect[] {
+  #onPrepare(from: StoreId, ballot: Ballot, expect: number): BootstrapEffect[] {
     if (expect !== this.#expect || ballot.store !== from) return []
     if (this.#promised !== undefined && compareBallots(ballot, this.#promised) < 0) {
-      const message: FoundingMessage = { type: 'outvoted', ballot, promised: this.#promised }
+      const message: BootstrapMessage = { type: 'outvoted', ballot, promised: this.#promised }
       return [{ type: 'send', to: from, message }]
     }
     this.#promised = ballot
-    const message: FoundingMessage = {
+    const message: BootstrapMessage = {
       type: 'promise',
       ballot,
       accepted: this.#accepted,
@@ -203,7 +206,7 @@ export class Founding {
     return [{ type: 'persist' }, { type: 'send', to: from, message }]
   }
 
-  #onPromise(from: StoreId, ballot: Ballot, accepted: Accepted | undefined): FoundingEffect[] {
+  #onPromise(from: StoreId, ballot: Ballot, accepted: Accepted | undefined): BootstrapEffect[] {
     const proposal = this.#proposal
     if (proposal === undefined || compareBallots(proposal.ballot, ballot) !== 0) return []
     if (proposal.value !== undefined || proposal.promises.has(from)) return []
@@ -215,8 +218,8 @@ export class Founding {
    * Starts phase 2 once a majority has promised. Proposes the accepted value with the highest ballot, or else this
    * member's own value.
    */
-  #choose(proposal: Proposal): FoundingEffect[] {
-    if (proposal.promises.size < foundingQuorum(this.#expect)) return []
+  #choose(proposal: Proposal): BootstrapEffect[] {
+    if (proposal.promises.size < bootstrapQuorum(this.#expect)) return []
     if (compareBallots(proposal.ballot, this.#promised as Ballot) !== 0) return []
     let highest: Accepted | undefined
     for (const accepted of proposal.promises.values()) {
@@ -227,14 +230,19 @@ export class Founding {
     proposal.value = value
     this.#accepted = { ballot: proposal.ballot, value }
     proposal.accepts.add(this.#self)
-    const message: FoundingMessage = { type: 'accept', ballot: proposal.ballot, value, seen: [...this.#seen] }
-    return [{ type: 'persist' }, { type: 'broadcast', message }, ...this.#conclude(proposal)]
+    const message: BootstrapMessage = {
+      type: 'accept',
+      ballot: proposal.ballot,
+      value,
+      seen: [...this.#seen],
+    }
+    return [{ type: 'persist' }, { type: 'broadcast', message }, ...this.#decideIfAccepted(proposal)]
   }
 
-  #onAccept(from: StoreId, ballot: Ballot, value: FoundingValue): FoundingEffect[] {
+  #onAccept(from: StoreId, ballot: Ballot, value: BootstrapDecision): BootstrapEffect[] {
     if (value.expect !== this.#expect || ballot.store !== from) return []
     if (this.#promised !== undefined && compareBallots(ballot, this.#promised) < 0) {
-      const message: FoundingMessage = { type: 'outvoted', ballot, promised: this.#promised }
+      const message: BootstrapMessage = { type: 'outvoted', ballot, promised: this.#promised }
       return [{ type: 'send', to: from, message }]
     }
     this.#promised = ballot
@@ -242,15 +250,15 @@ export class Founding {
     return [{ type: 'persist' }, { type: 'send', to: from, message: { type: 'accepted', ballot } }]
   }
 
-  #onAccepted(from: StoreId, ballot: Ballot): FoundingEffect[] {
+  #onAccepted(from: StoreId, ballot: Ballot): BootstrapEffect[] {
     const proposal = this.#proposal
     if (proposal?.value === undefined || compareBallots(proposal.ballot, ballot) !== 0) return []
     proposal.accepts.add(from)
-    return this.#conclude(proposal)
+    return this.#decideIfAccepted(proposal)
   }
 
-  #conclude(proposal: Proposal): FoundingEffect[] {
-    if (proposal.accepts.size < foundingQuorum(this.#expect)) return []
+  #decideIfAccepted(proposal: Proposal): BootstrapEffect[] {
+    if (proposal.accepts.size < bootstrapQuorum(this.#expect)) return []
     invariant(proposal.value !== undefined, 'what is decided was proposed')
     return [{ type: 'decided', value: proposal.value }]
   }
@@ -259,7 +267,7 @@ export class Founding {
    * Abandons the proposal and adopts the higher ballot, so the next proposal exceeds it. Raising a promise is always
    * safe.
    */
-  #onOutvoted(ballot: Ballot, promised: Ballot): FoundingEffect[] {
+  #onOutvoted(ballot: Ballot, promised: Ballot): BootstrapEffect[] {
     const proposal = this.#proposal
     if (proposal === undefined || compareBallots(proposal.ballot, ballot) !== 0) return []
     this.#proposal = undefined

@@ -11,34 +11,34 @@ interface Item {
 
 export class GossipQueue {
   readonly #itemsMax: number
-  readonly #came: () => void
+  readonly #onAdded: () => void
   /** Updates grouped by send count. Each group is in insertion order. */
   readonly #rounds: Map<string, Item>[] = []
-  readonly #places = new Map<string, number>()
+  readonly #sendCounts = new Map<string, number>()
 
   /** `onAdded` is called for every added update. */
-  constructor(itemsMax: number, came: () => void = () => {}) {
+  constructor(itemsMax: number, onAdded: () => void = () => {}) {
     this.#itemsMax = itemsMax
-    this.#came = came
+    this.#onAdded = onAdded
   }
 
   get size(): number {
-    return this.#places.size
+    return this.#sendCounts.size
   }
 
   put(key: string, bytes: Uint8Array): void {
     this.delete(key)
-    if (this.#places.size >= this.#itemsMax) this.#dropOne()
+    if (this.#sendCounts.size >= this.#itemsMax) this.#dropOne()
     this.#round(0).set(key, { bytes, sent: 0 })
-    this.#places.set(key, 0)
-    this.#came()
+    this.#sendCounts.set(key, 0)
+    this.#onAdded()
   }
 
   delete(key: string): void {
-    const place = this.#places.get(key)
-    if (place === undefined) return
-    this.#rounds[place]?.delete(key)
-    this.#places.delete(key)
+    const sendCount = this.#sendCounts.get(key)
+    if (sendCount === undefined) return
+    this.#rounds[sendCount]?.delete(key)
+    this.#sendCounts.delete(key)
   }
 
   /** Returns the updates for one frame, up to `bytesMax`, and increments their send counts. */
@@ -58,7 +58,7 @@ export class GossipQueue {
       item.sent++
       if (item.sent >= transmissionsMax) continue
       this.#round(item.sent).set(key, item)
-      this.#places.set(key, item.sent)
+      this.#sendCounts.set(key, item.sent)
     }
     return taken.map(([, item]) => item.bytes)
   }

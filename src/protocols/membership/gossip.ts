@@ -10,7 +10,7 @@
 import { CorruptBytes } from '../../lib/bytes.ts'
 import type { Random } from '../../ports/random.ts'
 import { sample } from './detector.ts'
-import type { Founder } from './founder.ts'
+import type { Bootstrapper } from './founder.ts'
 import type { Handshake } from './handshake.ts'
 import type { Members } from './members.ts'
 import {
@@ -27,7 +27,7 @@ import { stateChunks } from './state-transfer.ts'
 import { settleMs, type Timings } from './timings.ts'
 import type { StoreId } from './view.ts'
 
-export interface ExchangeContext {
+export interface GossipContext {
   readonly network: MembershipPorts['network']
   readonly random: Random
   readonly self: MembershipSelf
@@ -39,7 +39,7 @@ export interface ExchangeContext {
   viewId(): string
   members(): Members
   handshake(): Handshake
-  founder(): Founder | undefined
+  bootstrapper(): Bootstrapper | undefined
 }
 
 /** After this many settling periods without a matching view, a state exchange no longer waits for a quiet period. */
@@ -51,15 +51,15 @@ type MemberMessage = Extract<
 >
 
 export class Gossip {
-  readonly #context: ExchangeContext
+  readonly #context: GossipContext
   readonly #chunkBytes: number
-  #stateAt = 0
+  #nextStateExchangeAt = 0
   /** The last time at which a peer reported the same view as this member. */
   #agreedAt = 0
   /** Nodes that have confirmed this member's removal marker. */
-  readonly leaveHeard = new Set<string>()
+  readonly leaveConfirmedBy = new Set<string>()
 
-  constructor(context: ExchangeContext) {
+  constructor(context: GossipContext) {
     this.#context = context
     const head = 1024
     const bytesMax = Math.min(FRAME_BYTES_MAX, context.network.frameBytesMax.liveness) - head
@@ -84,7 +84,7 @@ export class Gossip {
     return peers
   }
 
-  somePeers(count: number): ConnectedPeer[] {
+  samplePeers(count: number): ConnectedPeer[] {
     return sample(this.livePeers(), count, this.#context.random)
   }
 
@@ -92,7 +92,7 @@ export class Gossip {
     const { peers, self } = this.#context
     const peer = peers.of(store)
     if (peer === undefined) return
-    const news = this.#newsFor(store)
+    const news = this.#updatesFor(store)
     const viewId = this.#context.viewId()
     this.send(peer.node, { type: 'ping', seq, target: store, viewId, journalSeq: self.journalSeq(), news })
   }
@@ -109,34 +109,34 @@ export class Gossip {
 
   ack(node: string, seq: number): void {
     const { peers, self } = this.#context
-    const news = this.#newsFor(peers.get(node)?.hello?.record.store)
+    const news = this.#updatesFor(peers.get(node)?.hello?.record.store)
     this.send(node, { type: 'ack', seq, viewId: this.#context.viewId(), journalSeq: self.journalSeq(), news })
   }
 
   pingThrough(helper: StoreId, store: StoreId, seq: number): void {
     const peer = this.#context.peers.of(helper)
     if (peer === undefined) return
-    this.send(peer.node, { type: 'ping-req', seq, target: store, news: this.#newsFor(helper) })
+    this.send(peer.node, { type: 'ping-req', seq, target: store, news: this.#updatesFor(helper) })
   }
 
   /** Sends queued updates to a few random members. */
   gossip(): void {
     const members = this.#context.members()
-    for (const peer of this.somePeers(this.#context.timings.gossipFanout)) {
-      const news = members.take(peer.hello?.record.store, this.#chunkBytes / 8)
+    for (const peer of this.samplePeers(this.#context.timings.gossipFanout)) {
+      const news = members.takeUpdates(peer.hello?.record.store, this.#chunkBytes / 8)
       if (news.length > 0) this.send(peer.node, { type: 'news', news })
     }
   }
 
-  urgent(news: Uint8Array, count: number): void {
-    for (const peer of this.somePeers(count)) this.send(peer.node, { type: 'news', news: [news] })
+  sendUrgent(news: Uint8Array, count: number): void {
+    for (const peer of this.samplePeers(count)) this.send(peer.node, { type: 'news', news: [news] })
   }
 
   /** Sends the full state. If `want` is true, also requests the peer's state. */
   sendState(peer: ConnectedPeer, want: boolean, now: number): void {
     if (want) {
-      if (now < this.#stateAt) return
-      this.#stateAt = now + this.#context.timings.pushPullMs
+      if (now < this.#nextStateExchangeAt) return
+      this.#nextStateExchangeAt = now + this.#context.timings.pushPullMs
     }
     const { roster } = this.#context.members()
     const chunks = stateChunks(roster.records, roster.marks, this.#chunkBytes)
@@ -159,7 +159,7 @@ export class Gossip {
     const handshake = this.#context.handshake()
     const { message } = envelope
     if (message.type === 'hello') return handshake.onHello(peer, envelope, message, now)
-    if (message.type === 'refuse') return handshake.onRefuse(envelope, message)
+    if (message.type === 'refuse') return handshake.onRejection(envelope, message)
     // The peer has sent no hello, or has restarted since its last hello.
     if (peer.hello === undefined || peer.hello.record.startId !== envelope.startId) {
       if (now >= peer.nextHelloAt) handshake.sendHello(peer, now)
@@ -179,24 +179,24 @@ export class Gossip {
         // The mesh already exists. This member's hello will make the peer ask to join.
         if (this.#context.meshId() !== undefined) return handshake.sendHello(peer, now)
         if (peer.meshId === undefined && peer.hello.role === 'node')
-          this.#context.founder()?.receive(store, message, now)
+          this.#context.bootstrapper()?.receive(store, message, now)
         return
       default:
         if (envelope.meshId !== undefined && envelope.meshId === this.#context.meshId()) {
-          this.#fromMember(peer, store, message, now)
+          this.#onMemberMessage(peer, store, message, now)
         }
     }
   }
 
-  #fromMember(peer: ConnectedPeer, store: StoreId, message: MemberMessage, now: number): void {
+  #onMemberMessage(peer: ConnectedPeer, store: StoreId, message: MemberMessage, now: number): void {
     const members = this.#context.members()
     const handshake = this.#context.handshake()
     if (members.roster.isRemoved(store)) {
       // Accept `state` frames from a removed member, because a leaving member uses them to get its removal confirmed.
-      if (message.type !== 'state' && now >= peer.nextHelloAt) handshake.refuseRemoved(peer, now)
+      if (message.type !== 'state' && now >= peer.nextHelloAt) handshake.rejectRemoved(peer, now)
       if (message.type !== 'state') return
     } else if (members.roster.has(store)) {
-      members.heard(store, now)
+      members.markAlive(store, now)
     } else {
       if (now >= peer.nextHelloAt) handshake.sendHello(peer, now)
       return
@@ -204,11 +204,11 @@ export class Gossip {
     if (message.type === 'state') return this.#onState(peer, message, now)
     if (!this.#context.isAdmitted()) return
     if (message.type === 'nack') return members.detector.nacked(message.seq)
-    if (message.type === 'ack') members.detector.answered(message.seq, now)
-    members.hear(message.news, now)
+    if (message.type === 'ack') members.detector.onAck(message.seq, now)
+    members.receiveUpdates(message.news, now)
     if (message.type === 'ping-req') members.detector.probeFor(peer.node, message.seq, message.target, now)
     if (message.type !== 'ping' && message.type !== 'ack') return
-    this.#heardView(peer, store, message, now)
+    this.#onPeerView(peer, store, message, now)
     if (message.type === 'ping' && message.target === this.#context.self.store)
       this.ack(peer.node, message.seq)
   }
@@ -218,21 +218,25 @@ export class Gossip {
     const members = this.#context.members()
     for (const store of message.marks) members.remove(store)
     for (const record of message.records) members.merge(record)
-    if (message.marks.includes(self.store)) this.leaveHeard.add(peer.node)
+    if (message.marks.includes(self.store)) this.leaveConfirmedBy.add(peer.node)
     if (message.want && now >= peer.nextStateAt) {
       peer.nextStateAt = now + timings.pushPullMs / 4
       this.sendState(peer, false, now)
     }
   }
 
-  #heardView(
+  #onPeerView(
     peer: ConnectedPeer,
     store: StoreId,
     frame: { viewId: string; journalSeq: number },
     now: number,
   ): void {
     const members = this.#context.members()
-    members.sequence(store, (peer.hello as NonNullable<ConnectedPeer['hello']>).record.boot, frame.journalSeq)
+    members.recordJournalSeq(
+      store,
+      (peer.hello as NonNullable<ConnectedPeer['hello']>).record.boot,
+      frame.journalSeq,
+    )
     if (frame.viewId === this.#context.viewId()) {
       this.#agreedAt = now
       return
@@ -242,7 +246,7 @@ export class Gossip {
     if (quiet || now - this.#agreedAt >= SETTLE_TIMES_MAX * settle) this.sendState(peer, true, now)
   }
 
-  #newsFor(store: StoreId | undefined): Uint8Array[] {
-    return this.#context.members().take(store, this.#context.options.limits.piggybackBytes)
+  #updatesFor(store: StoreId | undefined): Uint8Array[] {
+    return this.#context.members().takeUpdates(store, this.#context.options.limits.piggybackBytes)
   }
 }

@@ -15,8 +15,8 @@
  *   be unavailable forever.
  */
 
-import type { Founder } from './founder.ts'
-import type { FoundingValue } from './founding.ts'
+import type { Bootstrapper } from './founder.ts'
+import type { BootstrapDecision } from './founding.ts'
 import type { Members } from './members.ts'
 import type {
   Envelope,
@@ -24,13 +24,13 @@ import type {
   MemberRole,
   MembershipMessage,
   OutgoingMessage,
-  RefusalCode,
+  RejectionCode,
 } from './messages.ts'
 import type { MembershipOptions, MembershipSelf } from './options.ts'
 import type { ConnectedPeer, Peers } from './peers.ts'
 import type { OwnStart } from './persistence.ts'
 import type { StartClaim } from './rollback-check.ts'
-import { stateChunks, Welcome } from './state-transfer.ts'
+import { stateChunks, WelcomeAssembler } from './state-transfer.ts'
 import type { Timings } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
@@ -41,8 +41,8 @@ export interface HandshakeContext {
   readonly timings: Timings
   readonly peers: Peers
   members(): Members
-  founder(): Founder | undefined
-  mesh(): FoundingValue | undefined
+  bootstrapper(): Bootstrapper | undefined
+  mesh(): BootstrapDecision | undefined
   isAdmitted(): boolean
   /** Returns true unless this member was removed or rolled back. */
   mayEnter(): boolean
@@ -53,8 +53,8 @@ export interface HandshakeContext {
   /** Sends the full state. If `want` is true, also requests the peer's state. */
   sendState(peer: ConnectedPeer, want: boolean, now: number): void
   /** Makes this member part of the given mesh. */
-  adopt(mesh: FoundingValue, records: readonly MemberRecord[]): void
-  refusedBy(code: RefusalCode, line: string): void
+  adopt(mesh: BootstrapDecision, records: readonly MemberRecord[]): void
+  onRejected(code: RejectionCode, line: string): void
 }
 
 export class Handshake {
@@ -63,20 +63,20 @@ export class Handshake {
   readonly #starts: readonly OwnStart[]
   /** The journal's synced sequence number when this process started. */
   readonly #startSeq: number
-  readonly #welcome: Welcome
+  readonly #welcome: WelcomeAssembler
 
   constructor(context: HandshakeContext, starts: readonly OwnStart[]) {
     this.#context = context
     this.#members = context.members()
     this.#starts = starts
     this.#startSeq = context.self.journalSeq()
-    this.#welcome = new Welcome(context.options.limits.membersMax)
+    this.#welcome = new WelcomeAssembler(context.options.limits.membersMax)
   }
 
   /** Set `want` to request a reply even after the handshake is complete, in case the peer's state has changed. */
   sendHello(peer: ConnectedPeer, now: number, want = false): void {
     const { self, options, timings } = this.#context
-    const founder = this.#context.founder()
+    const bootstrapper = this.#context.bootstrapper()
     peer.nextHelloAt = now + timings.helloMs
     const role: MemberRole = options.role
     this.#context.send(peer.node, {
@@ -92,19 +92,19 @@ export class Handshake {
       starts: this.#starts
         .filter(start => start.boot !== self.boot)
         .map(({ boot, startId }) => ({ boot, startId })),
-      expect: founder?.expect ?? 0,
+      expect: bootstrapper?.expect ?? 0,
       viewId: this.#context.viewId(),
-      fresh: founder?.fresh() ?? [],
+      fresh: bootstrapper?.fresh() ?? [],
     })
   }
 
   /** Resends unanswered hellos and join requests. */
-  beat(now: number): void {
+  tick(now: number): void {
     const { peers, options } = this.#context
     const asks = !this.#context.isAdmitted() && this.#context.mayEnter() && options.role === 'node'
-    for (const peer of peers.unmet) if (now >= peer.nextHelloAt) this.sendHello(peer, now)
+    for (const peer of peers.handshaking) if (now >= peer.nextHelloAt) this.sendHello(peer, now)
     if (!asks) return
-    for (const peer of peers.all) if (now >= peer.nextJoinAt) this.#ask(peer, now)
+    for (const peer of peers.all) if (now >= peer.nextJoinAt) this.#requestJoin(peer, now)
   }
 
   onHello(peer: ConnectedPeer, envelope: Envelope, hello: MemberHello, now: number): void {
@@ -114,21 +114,21 @@ export class Handshake {
     if (hello.seen) peer.confirmed = true
     const mesh = this.#context.mesh()
     if (mesh !== undefined && envelope.meshId !== undefined && mesh.meshId !== envelope.meshId) {
-      this.#onForeign(peer, hello, envelope.meshId, now)
+      this.#onOtherMesh(peer, hello, envelope.meshId, now)
       return
     }
-    const why = this.#refusal(hello)
+    const why = this.#rejectionFor(hello)
     if (why !== undefined) {
-      this.refuse(peer.node, record, why.code, why.line)
+      this.reject(peer.node, record, why.code, why.line)
       return
     }
     const known = peer.hello?.record.startId === record.startId
     if (!known && !this.#members.roster.has(record.store)) {
-      const strangers = peers.strangers(store => this.#members.roster.has(store))
+      const strangers = peers.countNonMembers(store => this.#members.roster.has(store))
       // Too many non-members are connected. The peer repeats its hello until one of them is admitted or disconnects.
       if (strangers >= this.#context.options.limits.strangersMax) return
     }
-    peers.introduced(peer, hello, envelope.meshId)
+    peers.recordHello(peer, hello, envelope.meshId)
     if (mesh !== undefined && envelope.meshId === mesh.meshId) {
       if (hello.admitted) this.#onMember(peer, hello, now)
     } else if (
@@ -137,24 +137,24 @@ export class Handshake {
       hello.role === 'node' &&
       !hello.admitted
     ) {
-      const founder = this.#context.founder()
-      founder?.met(hello, now)
-      if (founder !== undefined && hello.expect > 0 && hello.expect !== founder.expect) {
-        const line = `${self.node} expects ${founder.expect} nodes in the new mesh, but ${record.node} expects ${hello.expect}. Set the same mesh.expect on all nodes`
-        this.refuse(peer.node, record, 'EXPECT_DIFFERS', line)
+      const bootstrapper = this.#context.bootstrapper()
+      bootstrapper?.onHello(hello, now)
+      if (bootstrapper !== undefined && hello.expect > 0 && hello.expect !== bootstrapper.expect) {
+        const line = `${self.node} expects ${bootstrapper.expect} nodes in the new mesh, but ${record.node} expects ${hello.expect}. Set the same mesh.expect on all nodes`
+        this.reject(peer.node, record, 'EXPECT_DIFFERS', line)
       }
     }
     if (hello.want) this.sendHello(peer, now)
   }
 
-  onRefuse(envelope: Envelope, message: Extract<MembershipMessage, { type: 'refuse' }>): void {
+  onRejection(envelope: Envelope, message: Extract<MembershipMessage, { type: 'refuse' }>): void {
     const { self } = this.#context
     if (message.store !== self.store || message.startId !== self.startId) return
     const mesh = this.#context.mesh()
     // Only this member's own mesh can declare it removed or rolled back.
     const fatal = message.code === 'STORE_ROLLED_BACK' || message.code === 'REMOVED'
     if (fatal && mesh !== undefined && envelope.meshId !== mesh.meshId) return
-    this.#context.refusedBy(message.code, message.line)
+    this.#context.onRejected(message.code, message.line)
   }
 
   /** Handles a request for admission. */
@@ -165,22 +165,22 @@ export class Handshake {
     if (mesh === undefined || !this.#context.isAdmitted() || hello === undefined) return
     const { record } = hello
     if (record.store !== store || hello.role !== 'node') return
-    const why = this.#refusal(hello)
-    if (why !== undefined) return this.refuse(peer.node, record, why.code, why.line)
+    const why = this.#rejectionFor(hello)
+    if (why !== undefined) return this.reject(peer.node, record, why.code, why.line)
     if (!this.#members.roster.has(store)) {
       if (options.mayAdmit?.({ node: peer.node, store }) === false) {
-        return this.refuse(peer.node, record, 'NOT_ADMITTED', `${self.node} does not admit ${peer.node}`)
+        return this.reject(peer.node, record, 'NOT_ADMITTED', `${self.node} does not admit ${peer.node}`)
       }
       this.#members.merge({ ...record, state: 'live' })
       if (!this.#members.roster.has(store)) {
         const line = `cannot admit ${peer.node}: the mesh already has the maximum of ${this.#members.roster.size} members`
-        return this.refuse(peer.node, record, 'NOT_ADMITTED', line)
+        return this.reject(peer.node, record, 'NOT_ADMITTED', line)
       }
     } else {
       this.#members.merge({ ...record, state: 'live' })
     }
-    this.#members.judge(store, claimOf(hello))
-    this.#endFormerStores(record)
+    this.#members.validateStart(store, claimOf(hello))
+    this.#markPredecessorsAway(record)
     this.#context.commit(() => {
       const { roster } = this.#members
       const viewId = this.#context.viewId()
@@ -198,37 +198,37 @@ export class Handshake {
     if (this.#context.isAdmitted() || !this.#context.mayEnter()) return
     const mesh = this.#context.mesh()
     if (mesh !== undefined && mesh.meshId !== founding.meshId) return
-    const records = this.#welcome.take(message)
+    const records = this.#welcome.addChunk(message)
     if (records === undefined || !records.some(({ store }) => store === self.store)) return
-    const founder = this.#context.founder()
-    if (founder?.bound === true && founding.expect !== founder.expect) {
-      const line = `this node was first started with mesh.expect ${founder.expect}, but mesh ${founding.meshId} was created with mesh.expect ${founding.expect}. Start with an empty data directory to join that mesh`
-      this.#context.refusedBy('OTHER_MESH', line)
+    const bootstrapper = this.#context.bootstrapper()
+    if (bootstrapper?.hasPromised === true && founding.expect !== bootstrapper.expect) {
+      const line = `this node was first started with mesh.expect ${bootstrapper.expect}, but mesh ${founding.meshId} was created with mesh.expect ${founding.expect}. Start with an empty data directory to join that mesh`
+      this.#context.onRejected('OTHER_MESH', line)
       return
     }
     for (const { store } of records) if (this.#members.roster.isRemoved(store)) return
     this.#context.adopt(founding, records)
   }
 
-  refuse(node: string, whom: MemberRecord, code: RefusalCode, line: string): void {
+  reject(node: string, target: MemberRecord, code: RejectionCode, line: string): void {
     this.#context.send(node, {
       type: 'refuse',
       code,
-      store: whom.store,
-      startId: whom.startId,
+      store: target.store,
+      startId: target.startId,
       line: ascii(line),
     })
   }
 
-  refuseRemoved(peer: ConnectedPeer, now: number): void {
+  rejectRemoved(peer: ConnectedPeer, now: number): void {
     const { hello } = peer
     if (hello === undefined) return
     peer.nextHelloAt = now + this.#context.timings.helloMs
     const line = `the node with data store ${hello.record.store} was removed from the mesh`
-    this.refuse(peer.node, hello.record, 'REMOVED', line)
+    this.reject(peer.node, hello.record, 'REMOVED', line)
   }
 
-  #ask(peer: ConnectedPeer, now: number): void {
+  #requestJoin(peer: ConnectedPeer, now: number): void {
     const { self, timings } = this.#context
     const mesh = this.#context.mesh()
     peer.nextJoinAt = now + 2 * timings.helloMs
@@ -237,7 +237,7 @@ export class Handshake {
     if (peer.meshId === undefined || !peer.hello.admitted) return this.sendHello(peer, now, true)
     if (mesh !== undefined && mesh.meshId !== peer.meshId) return
     if (peer.hello.isKeptOnce === true && this.#context.options.isAdoptable !== true)
-      return this.#context.refusedBy('NOT_ADMITTED', keptOnceLine(peer.node))
+      return this.#context.onRejected('NOT_ADMITTED', unreplicatedMeshReason(peer.node))
     this.#context.send(peer.node, { type: 'join', store: self.store })
   }
 
@@ -245,31 +245,31 @@ export class Handshake {
     const { record } = hello
     if (!this.#context.isAdmitted()) return
     this.#members.merge(record)
-    this.#members.judge(record.store, claimOf(hello))
-    this.#members.heard(record.store, now)
-    this.#endFormerStores(record)
+    this.#members.validateStart(record.store, claimOf(hello))
+    this.#members.markAlive(record.store, now)
+    this.#markPredecessorsAway(record)
     // The views differ, for example because the peer considers this member `away`. Exchange states immediately.
     if (hello.viewId !== this.#context.viewId()) this.#context.sendState(peer, true, now)
   }
 
   /** A node runs only one member, so any other live member with the same node ID must have stopped. */
-  #endFormerStores(record: MemberRecord): void {
-    for (const store of [...this.#members.roster.at(record.node)]) {
+  #markPredecessorsAway(record: MemberRecord): void {
+    for (const store of [...this.#members.roster.membersOfNode(record.node)]) {
       const other = this.#members.roster.get(store)
       if (other !== undefined && store !== record.store && other.state === 'live')
         this.#members.replaced(other)
     }
   }
 
-  #onForeign(peer: ConnectedPeer, hello: MemberHello, meshId: string, now: number): void {
+  #onOtherMesh(peer: ConnectedPeer, hello: MemberHello, meshId: string, now: number): void {
     const { peers } = this.#context
     const line = `${peer.node} belongs to mesh ${meshId}, but this node belongs to mesh ${this.#context.mesh()?.meshId}. Separate meshes never merge`
-    this.refuse(peer.node, hello.record, 'OTHER_MESH', line)
-    this.#context.refusedBy('OTHER_MESH', line)
+    this.reject(peer.node, hello.record, 'OTHER_MESH', line)
+    this.#context.onRejected('OTHER_MESH', line)
     if (peer.address !== undefined) peers.foreign(peer.address, now)
   }
 
-  #refusal(hello: MemberHello): { readonly code: RefusalCode; readonly line: string } | undefined {
+  #rejectionFor(hello: MemberHello): { readonly code: RejectionCode; readonly line: string } | undefined {
     const { self } = this.#context
     const { record } = hello
     if (this.#members.roster.isRemoved(record.store)) {
@@ -281,14 +281,14 @@ export class Handshake {
         line: `this node uses a copy of the data of node ${self.node} (data store ${record.store}). Do not copy data directories between nodes`,
       }
     }
-    const why = this.#members.judge(record.store, claimOf(hello))
+    const why = this.#members.validateStart(record.store, claimOf(hello))
     return why === undefined
       ? undefined
       : { code: 'STORE_ROLLED_BACK', line: `${why} (data store ${record.store})` }
   }
 }
 
-function keptOnceLine(node: string): string {
+function unreplicatedMeshReason(node: string): string {
   return `the mesh of ${node} stores tasks in a shared database without replication. Start this node with the same \`store\`, or create the mesh with mesh.replicas 3`
 }
 

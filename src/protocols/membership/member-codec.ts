@@ -44,7 +44,7 @@ export const record: Layout<MemberRecord> = struct({
   state,
 })
 
-export const NEWS = union('kind', {
+export const GOSSIP_UPDATE = union('kind', {
   record: { record },
   /** A state change. The receiver ignores it unless it has the member's record for that boot. */
   state: { store, boot: counter, incarnation: counter, state },
@@ -55,10 +55,10 @@ export const NEWS = union('kind', {
 })
 
 /** One gossip update, as carried in the `news` field of a frame. */
-export type News = ValueOf<typeof NEWS>
+export type GossipUpdate = ValueOf<typeof GOSSIP_UPDATE>
 
-export function encodeNews(news: News): Uint8Array {
-  return encode(NEWS, news)
+export function encodeGossipUpdate(update: GossipUpdate): Uint8Array {
+  return encode(GOSSIP_UPDATE, update)
 }
 
 function text(lengthMax: number): Layout<string> {

@@ -15,11 +15,11 @@ import type { Random } from '../../ports/random.ts'
 import { CrashEvidence } from './crash-evidence.ts'
 import { Detector, type DetectorActions } from './detector.ts'
 import { GossipQueue } from './gossip-queue.ts'
-import { COUNTER_MAX, encodeNews, type News } from './member-codec.ts'
-import { NEWS_MAX } from './messages.ts'
+import { COUNTER_MAX, encodeGossipUpdate, type GossipUpdate } from './member-codec.ts'
+import { UPDATES_PER_FRAME_MAX } from './messages.ts'
 import type { MembershipOptions, MembershipSelf } from './options.ts'
-import type { KeptMember, MembershipDisk } from './persistence.ts'
-import { checkRollback, type StartClaim, type StoreMemory, withSequence } from './rollback-check.ts'
+import type { MembershipDisk, StoredMember } from './persistence.ts'
+import { checkRollback, type StartClaim, type StartHistory, withSequence } from './rollback-check.ts'
 import { Roster } from './roster.ts'
 import { crashWitnessesWanted, goneAfter, type Timings, transmissionsMax } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
@@ -31,14 +31,14 @@ interface MembersActions
   /** The view may have changed. */
   changed(): void
   /** Called when a gossip update is queued. */
-  newsCame(): void
+  updateQueued(): void
   suspected(store: StoreId): void
   refuted(store: StoreId): void
   rolledBack(line: string): void
   /** Called when this member is removed, by `leave` or `forget`. */
   removed(): void
   /** Sends this node's crash vote to a few members immediately, bypassing the gossip queue. */
-  urgent(news: Uint8Array): void
+  sendUrgent(news: Uint8Array): void
 }
 
 interface MembersDeps {
@@ -57,8 +57,8 @@ export class Members {
   readonly crash: CrashEvidence
   readonly #deps: MembersDeps
   readonly #actions: MembersActions
-  readonly #news: GossipQueue
-  readonly #memories = new Map<StoreId, StoreMemory>()
+  readonly #updates: GossipQueue
+  readonly #startHistories = new Map<StoreId, StartHistory>()
   /** Members with unsaved changes that can wait for the next periodic flush. */
   readonly #dirty = new Set<StoreId>()
   /** The time at which this node first saw each member as `away`. */
@@ -74,7 +74,7 @@ export class Members {
     this.#changedAt = now
     this.roster = new Roster(options.limits)
     this.crash = new CrashEvidence(self.store, timings.crashVoteMs)
-    this.#news = new GossipQueue(options.limits.newsMax, () => actions.newsCame())
+    this.#updates = new GossipQueue(options.limits.newsMax, () => actions.updateQueued())
     this.detector = new Detector(
       deps,
       {
@@ -88,9 +88,9 @@ export class Members {
         record: store => this.roster.get(store),
         liveCount: () => this.roster.liveCount,
         confirmed: record => this.#onVoted(record),
-        failed: record => this.#end(record),
+        failed: record => this.#markAway(record),
         cleared: store => {
-          this.#news.delete(suspectKey(store, self.store))
+          this.#updates.delete(suspectKey(store, self.store))
           actions.refuted(store)
         },
       },
@@ -108,15 +108,15 @@ export class Members {
     return this.#changedAt
   }
 
-  get newsWaiting(): boolean {
-    return this.#news.size > 0
+  get hasPendingUpdates(): boolean {
+    return this.#updates.size > 0
   }
 
   /** Restores the persisted members without gossiping them. */
-  load(members: ReadonlyMap<StoreId, KeptMember>, now: number): void {
+  load(members: ReadonlyMap<StoreId, StoredMember>, now: number): void {
     for (const [store, { record, memory, removed }] of members) {
       if (removed) this.roster.remove(store)
-      if (memory !== undefined) this.#memories.set(store, memory)
+      if (memory !== undefined) this.#startHistories.set(store, memory)
       if (record === undefined || removed) continue
       // Mark this node's previous member as `away`. Peers may not know its last boot, and would mistake a live record
       // for a restart.
@@ -129,12 +129,12 @@ export class Members {
   }
 
   /** Adds this member to the roster. Its record is synced before it is gossiped. */
-  enter(): void {
+  addSelf(): void {
     this.roster.merge(this.#own)
     const merged = this.roster.get(this.#own.store)
     invariant(merged !== undefined, 'there is room for ourselves in the roster')
     this.#save(merged.store)
-    this.#queueNews(merged, true)
+    this.#queueUpdate(merged, true)
     this.#viewChanged()
   }
 
@@ -143,7 +143,7 @@ export class Members {
     if (this.isWithdrawn) return
     this.#own = { ...this.#own, state: 'gone' }
     this.roster.merge(this.#own)
-    this.#queueNews(this.#own, false)
+    this.#queueUpdate(this.#own, false)
     this.#viewChanged()
   }
 
@@ -153,7 +153,7 @@ export class Members {
 
   /** Merges a record. True if it changed anything. */
   merge(record: MemberRecord): boolean {
-    if (record.store === this.#deps.self.store) return this.#onOwn(record)
+    if (record.store === this.#deps.self.store) return this.#onOwnRecord(record)
     const merged = this.roster.merge(record)
     if (merged === false) return false
     const after = this.roster.get(record.store) as MemberRecord
@@ -162,13 +162,13 @@ export class Members {
     if (before !== undefined && after.boot > before.boot) this.crash.forget(after.store)
     if (after.state !== 'away') this.#awaySince.delete(after.store)
     else if (before?.state !== 'away') this.#awaySince.set(after.store, this.#actions.now())
-    this.#news.delete(crashKey(after.store, this.#deps.self.store))
+    this.#updates.delete(crashKey(after.store, this.#deps.self.store))
     if (before === undefined || after.boot > before.boot) {
       this.#save(after.store)
-      this.#deps.disk.commit(() => this.#queueNews(after, true))
+      this.#deps.disk.commit(() => this.#queueUpdate(after, true))
     } else {
       this.#dirty.add(after.store)
-      this.#queueNews(after, false)
+      this.#queueUpdate(after, false)
     }
     this.#viewChanged()
     return true
@@ -185,13 +185,13 @@ export class Members {
     }
     this.detector.removed(store)
     this.crash.forget(store)
-    this.#memories.delete(store)
+    this.#startHistories.delete(store)
     this.#awaySince.delete(store)
     this.#dirty.delete(store)
-    this.#news.delete(recordKey(store))
+    this.#updates.delete(recordKey(store))
     this.#deps.disk.putMember(store, { record: undefined, memory: undefined, removed: true })
     this.#deps.disk.commit(() => {
-      this.#news.put(recordKey(store), encodeNews({ kind: 'removed', store }))
+      this.#updates.put(recordKey(store), encodeGossipUpdate({ kind: 'removed', store }))
       then?.()
     })
     this.#viewChanged()
@@ -199,28 +199,28 @@ export class Members {
     return true
   }
 
-  hear(news: readonly News[], now: number): void {
+  receiveUpdates(news: readonly GossipUpdate[], now: number): void {
     for (const item of news) this.#receiveOne(item, now)
   }
 
   /** Records that a frame arrived directly from the member. */
-  heard(store: StoreId, now: number): void {
+  markAlive(store: StoreId, now: number): void {
     this.detector.markAlive(store, now)
-    this.crash.heard(store)
+    this.crash.markAlive(store)
   }
 
   /**
    * Checks a member's claimed start for signs of a rollback. Returns the reason for rejection, or undefined if the
    * start is valid.
    */
-  judge(store: StoreId, claim: StartClaim): string | undefined {
+  validateStart(store: StoreId, claim: StartClaim): string | undefined {
     const record = this.roster.get(store)
     if (record !== undefined && claim.boot < record.boot)
       return `this node's data is an outdated copy: it records ${claim.boot} startups, but the mesh has seen ${record.boot}`
     if (record !== undefined && claim.boot === record.boot && claim.startId !== record.startId) {
       return "a node was already started from another copy of this node's data"
     }
-    const verdict = checkRollback(this.#memories.get(store), claim)
+    const verdict = checkRollback(this.#startHistories.get(store), claim)
     if (!verdict.ok) return verdict.why
     // Track only roster members, so unknown peers cannot consume memory.
     if (record !== undefined && verdict.changed) this.#remember(store, verdict.memory)
@@ -228,19 +228,19 @@ export class Members {
   }
 
   /** Records the journal sequence number that a member reported for its current boot. */
-  sequence(store: StoreId, boot: number, journalSeq: number): void {
-    const memory = this.#memories.get(store)
+  recordJournalSeq(store: StoreId, boot: number, journalSeq: number): void {
+    const memory = this.#startHistories.get(store)
     if (memory === undefined) return
     const after = withSequence(memory, boot, journalSeq)
     if (after === memory) return
-    this.#memories.set(store, after)
+    this.#startHistories.set(store, after)
     this.#dirty.add(store)
   }
 
   /** Records a connection reset as crash evidence. */
-  reset(store: StoreId, now: number): void {
+  onConnectionReset(store: StoreId, now: number): void {
     const record = this.roster.get(store)
-    if (record?.state === 'live') this.crash.reset(store, record.boot, now)
+    if (record?.state === 'live') this.crash.recordReset(store, record.boot, now)
   }
 
   /**
@@ -250,63 +250,65 @@ export class Members {
   dialRefused(address: string, isConnected: (node: string) => boolean, now: number): void {
     for (const { store, node, state, addresses } of this.roster.records) {
       const isThere = state === 'live' && addresses.includes(address) && store !== this.#deps.self.store
-      if (isThere && !isConnected(node)) this.refused(store, now)
+      if (isThere && !isConnected(node)) this.onMemberDialRefused(store, now)
     }
   }
 
   /** Records a refused dial to a disconnected member. */
-  refused(store: StoreId, now: number): void {
+  onMemberDialRefused(store: StoreId, now: number): void {
     const record = this.roster.get(store)
     if (record === undefined || record.state !== 'live') return
-    if (this.crash.refused(store, record.boot, now)) this.#witness(record, now)
+    if (this.crash.recordRefusedDial(store, record.boot, now)) this.#announceCrash(record, now)
   }
 
   /** Marks a member as `away` because its node now runs a different member. */
   replaced(record: MemberRecord): void {
-    this.#end(record)
+    this.#markAway(record)
   }
 
   /**
    * Returns the updates for a frame to `target`. Any accusation against the target comes first, so that it can refute
    * it.
    */
-  take(target: StoreId | undefined, bytes: number): Uint8Array[] {
+  takeUpdates(target: StoreId | undefined, bytes: number): Uint8Array[] {
     const first: Uint8Array[] = []
     const record = target === undefined ? undefined : this.roster.get(target)
     if (record !== undefined) {
       const { store, boot, incarnation, state } = record
-      if (state !== 'live') first.push(encodeNews({ kind: 'state', store, boot, incarnation, state }))
+      if (state !== 'live') first.push(encodeGossipUpdate({ kind: 'state', store, boot, incarnation, state }))
       else if (this.detector.isSuspect(store)) {
-        first.push(encodeNews({ kind: 'suspect', store, boot, incarnation, voter: this.#deps.self.store }))
+        first.push(
+          encodeGossipUpdate({ kind: 'suspect', store, boot, incarnation, voter: this.#deps.self.store }),
+        )
       }
     }
     const limit = transmissionsMax(this.#deps.timings, this.roster.liveCount)
-    return [...first, ...this.#news.take(bytes, NEWS_MAX - first.length, limit)]
+    return [...first, ...this.#updates.take(bytes, UPDATES_PER_FRAME_MAX - first.length, limit)]
   }
 
   /** Returns the update that announces this node's shutdown, which spares peers the failure detection. */
-  awayNews(): Uint8Array {
+  shutdownUpdate(): Uint8Array {
     const { store, boot, incarnation } = this.#own
-    return encodeNews({ kind: 'state', store, boot, incarnation, state: 'away' })
+    return encodeGossipUpdate({ kind: 'state', store, boot, incarnation, state: 'away' })
   }
 
   /**
    * Periodic maintenance: drops expired crash votes, and marks members as `gone` after they have been `away` for
    * `goneAfterMs`.
    */
-  slowBeat(now: number, goneAfterMs: number): void {
+  slowTick(now: number, goneAfterMs: number): void {
     this.crash.prune(now)
     for (const [store, since] of this.#awaySince) {
       const record = this.roster.get(store)
       if (record === undefined) continue
-      const waitMs = goneAfter(goneAfterMs, this.#isSucceeded(record))
+      const waitMs = goneAfter(goneAfterMs, this.#isReplaced(record))
       if (now - since >= waitMs) this.merge({ ...record, state: 'gone' })
     }
   }
 
   /** Returns true if the member's node is live with a different store, so the member will not return. */
-  #isSucceeded({ store, node }: MemberRecord): boolean {
-    for (const other of this.roster.at(node))
+  #isReplaced({ store, node }: MemberRecord): boolean {
+    for (const other of this.roster.membersOfNode(node))
       if (other !== store && this.roster.get(other)?.state === 'live') return true
     return false
   }
@@ -316,46 +318,46 @@ export class Members {
     this.#deps.disk.flush()
   }
 
-  #receiveOne(news: News, now: number): void {
-    if (news.kind === 'record') {
-      this.merge(news.record)
+  #receiveOne(update: GossipUpdate, now: number): void {
+    if (update.kind === 'record') {
+      this.merge(update.record)
       return
     }
-    const { kind, store } = news
+    const { kind, store } = update
     if (kind === 'removed') {
       this.remove(store)
       return
     }
     if (store === this.#deps.self.store) {
       if (kind === 'crash') return
-      if (kind === 'suspect') this.#refute(news.boot, news.incarnation)
-      else this.#onOwn({ ...this.#own, ...news, store })
+      if (kind === 'suspect') this.#refute(update.boot, update.incarnation)
+      else this.#onOwnRecord({ ...this.#own, ...update, store })
       return
     }
     const record = this.roster.get(store)
-    if (record === undefined || record.boot !== news.boot) return
+    if (record === undefined || record.boot !== update.boot) return
     if (kind === 'state') {
-      this.merge({ ...record, incarnation: news.incarnation, state: news.state })
+      this.merge({ ...record, incarnation: update.incarnation, state: update.state })
     } else if (kind === 'suspect') {
       const known = this.detector.isSuspect(store)
-      if (!this.detector.suspected(store, news.boot, news.incarnation, news.voter, now)) return
+      if (!this.detector.suspected(store, update.boot, update.incarnation, update.voter, now)) return
       if (!known) this.#actions.suspected(store)
-      this.#news.put(suspectKey(store, news.voter), encodeNews(news))
+      this.#updates.put(suspectKey(store, update.voter), encodeGossipUpdate(update))
     } else if (record.state === 'live') {
-      if (this.crash.vote(store, news.boot, news.voter, now)) this.#witness(record, now)
+      if (this.crash.vote(store, update.boot, update.voter, now)) this.#announceCrash(record, now)
       else this.#countWitnesses(record, now)
     }
   }
 
   /** Announces this node's crash vote immediately, because a second witness is usually required. */
-  #witness(record: MemberRecord, now: number): void {
+  #announceCrash(record: MemberRecord, now: number): void {
     const { store, boot } = record
     const voter = this.#deps.self.store
-    const news = encodeNews({ kind: 'crash', store, boot, voter })
-    this.#actions.urgent(news)
-    this.#news.put(crashKey(store, voter), news)
+    const news = encodeGossipUpdate({ kind: 'crash', store, boot, voter })
+    this.#actions.sendUrgent(news)
+    this.#updates.put(crashKey(store, voter), news)
     // This crash removes a potential witness, so earlier crashes may now have enough votes.
-    for (const seen of this.crash.seen(now)) {
+    for (const seen of this.crash.witnessedCrashes(now)) {
       const each = this.roster.get(seen)
       if (each?.state === 'live') this.#countWitnesses(each, now)
     }
@@ -364,14 +366,14 @@ export class Members {
   #countWitnesses(record: MemberRecord, now: number): void {
     const { store, boot } = record
     const dead = this.crash
-      .seen(now)
+      .witnessedCrashes(now)
       .filter(each => each !== store && this.roster.get(each)?.state === 'live')
     const wanted = crashWitnessesWanted(this.roster.liveCount - dead.length)
-    if (this.crash.witnesses(store, boot, now) >= wanted) this.#end(record)
+    if (this.crash.witnesses(store, boot, now) >= wanted) this.#markAway(record)
   }
 
   /** Marks the member as `away`, unless it has refuted or restarted since `record`. */
-  #end(record: MemberRecord): void {
+  #markAway(record: MemberRecord): void {
     const now = this.roster.get(record.store)
     if (now === undefined || now.state !== 'live') return
     if (now.boot !== record.boot || now.incarnation !== record.incarnation) return
@@ -383,11 +385,14 @@ export class Members {
     const { store, boot, incarnation } = record
     const voter = this.#deps.self.store
     this.#actions.suspected(store)
-    this.#news.put(suspectKey(store, voter), encodeNews({ kind: 'suspect', store, boot, incarnation, voter }))
+    this.#updates.put(
+      suspectKey(store, voter),
+      encodeGossipUpdate({ kind: 'suspect', store, boot, incarnation, voter }),
+    )
   }
 
   /** Handles an update about this member by refuting it or detecting a rollback. */
-  #onOwn(record: MemberRecord): boolean {
+  #onOwnRecord(record: MemberRecord): boolean {
     const own = this.#own
     if (record.boot < own.boot) return false
     if (record.boot > own.boot) {
@@ -409,27 +414,29 @@ export class Members {
     if (incarnation < this.#own.incarnation) {
       // The sender missed the earlier refutation, so repeat it. Updates are sent a limited number of times, and all
       // copies can be lost.
-      if (this.roster.has(this.#own.store)) this.#queueNews(this.#own, false)
+      if (this.roster.has(this.#own.store)) this.#queueUpdate(this.#own, false)
       return false
     }
     this.#own = { ...this.#own, incarnation: incarnation + 1, state: 'live' }
     this.detector.refuted()
     if (!this.roster.has(this.#own.store)) return false
     this.roster.merge(this.#own)
-    this.#queueNews(this.#own, false)
+    this.#queueUpdate(this.#own, false)
     this.#actions.refuted(this.#own.store)
     return true
   }
 
-  #queueNews(record: MemberRecord, whole: boolean): void {
+  #queueUpdate(record: MemberRecord, whole: boolean): void {
     const { store, boot, incarnation, state } = record
-    const news: News = whole ? { kind: 'record', record } : { kind: 'state', store, boot, incarnation, state }
-    this.#news.put(recordKey(store), encodeNews(news))
+    const news: GossipUpdate = whole
+      ? { kind: 'record', record }
+      : { kind: 'state', store, boot, incarnation, state }
+    this.#updates.put(recordKey(store), encodeGossipUpdate(news))
   }
 
-  #remember(store: StoreId, memory: StoreMemory): void {
-    const before = this.#memories.get(store)
-    this.#memories.set(store, memory)
+  #remember(store: StoreId, memory: StartHistory): void {
+    const before = this.#startHistories.get(store)
+    this.#startHistories.set(store, memory)
     if (before?.boot === memory.boot) {
       this.#dirty.add(store)
       return
@@ -444,7 +451,7 @@ export class Members {
     if (this.roster.isRemoved(store)) return
     this.#deps.disk.putMember(store, {
       record: this.roster.get(store),
-      memory: this.#memories.get(store),
+      memory: this.#startHistories.get(store),
       removed: false,
     })
   }

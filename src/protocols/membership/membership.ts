@@ -11,16 +11,16 @@ import { CarillonError, invariant } from '../../errors.ts'
 import { waitUntil } from '../../lib/try-again.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NetworkEvents } from '../../ports/network.ts'
-import { Founder, foundedAlone, LoneFounder, MeshSearch } from './founder.ts'
-import type { FoundingState, FoundingValue } from './founding.ts'
-import { type ExchangeContext, Gossip } from './gossip.ts'
+import { Bootstrapper, MeshSearch, SoloBootstrapper, soloBootstrapDecision } from './founder.ts'
+import type { BootstrapDecision, BootstrapState } from './founding.ts'
+import { Gossip, type GossipContext } from './gossip.ts'
 import { Handshake, type HandshakeContext } from './handshake.ts'
 import { ADDRESSES_MAX } from './member-codec.ts'
 import { Members } from './members.ts'
-import type { MemberHello, RefusalCode } from './messages.ts'
+import type { MemberHello, RejectionCode } from './messages.ts'
 import {
   checkOptions,
-  HostCalls,
+  HostNotifier,
   type MembershipHost,
   type MembershipOptions,
   type MembershipPorts,
@@ -28,17 +28,17 @@ import {
   ownRecord,
 } from './options.ts'
 import { Peers } from './peers.ts'
-import { MembershipDisk, startsWith } from './persistence.ts'
-import { Heartbeat, quorumOf, SLOW, stretched, TIMINGS, type Timings } from './timings.ts'
+import { appendStart, MembershipDisk } from './persistence.ts'
+import { MAINTENANCE, quorumOf, scaleByHealth, TIMINGS, Ticker, type Timings } from './timings.ts'
 import type { MemberRecord, MemberView, StoreId } from './view.ts'
 
 const NO_VIEW = '0'.repeat(16)
-const AWAY_NEWS_COUNT = 8
+const SHUTDOWN_FANOUT = 8
 
 export class Membership {
   readonly #ports: MembershipPorts
   readonly #options: MembershipOptions
-  readonly #calls: HostCalls
+  readonly #calls: HostNotifier
   readonly #self: MembershipSelf
   readonly #timings: Timings
   readonly #disk: MembershipDisk
@@ -46,17 +46,17 @@ export class Membership {
   readonly #gossip: Gossip
   #members: Members | undefined
   #handshake: Handshake | undefined
-  #founder: Founder | undefined
-  #loneFounder: LoneFounder | undefined
-  #mesh: FoundingValue | undefined
+  #bootstrapper: Bootstrapper | undefined
+  #soloBootstrapper: SoloBootstrapper | undefined
+  #mesh: BootstrapDecision | undefined
   #admitted = false
-  #shutOut: 'REMOVED' | 'STORE_ROLLED_BACK' | undefined
+  #exclusion: 'REMOVED' | 'STORE_ROLLED_BACK' | undefined
   #state: 'new' | 'running' | 'stopped' = 'new'
-  readonly #heartbeat: Heartbeat
-  #newsAt = 0
-  #slowAt = 0
+  readonly #ticker: Ticker
+  #nextGossipAt = 0
+  #nextSlowTickAt = 0
   #flushAt = 0
-  #knockAt = 0
+  #nextAwayPingAt = 0
   #view: MemberView | undefined
   #adopting = false
   #leaving = false
@@ -72,15 +72,16 @@ export class Membership {
     this.#ports = ports
     this.#options = options
     this.#self = self
-    this.#calls = new HostCalls(ports.clock, host)
+    this.#calls = new HostNotifier(ports.clock, host)
     this.#timings = TIMINGS[options.profile]
     this.#disk = new MembershipDisk(ports.store, error => this.#fail(error))
     this.#peers = new Peers(ports.network)
     this.#gossip = new Gossip(this.#context())
-    this.#heartbeat = new Heartbeat(ports.clock, this.#timings.beatMs, {
+    this.#ticker = new Ticker(ports.clock, this.#timings.beatMs, {
       isBusy: () => this.#isBusy,
-      nextAt: () => Math.min(this.#slowAt + SLOW.slackMs, this.#loaded().detector.nextProbeAt),
-      beat: (now, late) => this.#guard(() => this.#beat(now, late)),
+      nextAt: () =>
+        Math.min(this.#nextSlowTickAt + MAINTENANCE.slackMs, this.#loadedMembers().detector.nextProbeAt),
+      tick: (now, late) => this.#guard(() => this.#tick(now, late)),
     })
   }
 
@@ -89,8 +90,8 @@ export class Membership {
     connected: (node, address) => this.#guard(() => this.#onConnected(node, address)),
     disconnected: (node, why) => this.#guard(() => this.#onDisconnected(node, why)),
     dialFailed: (address, why) => this.#guard(() => this.#onDialFailed(address, why)),
-    frame: (node, plane, frame) => {
-      if (plane !== 'liveness' || this.#state !== 'running') return
+    frame: (node, channel, frame) => {
+      if (channel !== 'liveness' || this.#state !== 'running') return
       this.#guard(() => this.#gossip.receive(node, frame, this.#now()))
     },
     drained: () => {},
@@ -99,37 +100,39 @@ export class Membership {
   /** Loads the persisted state, syncs a record of this start, and starts the protocol. */
   async start(): Promise<void> {
     invariant(this.#state === 'new', 'membership is started once')
-    const kept = await this.#disk.load()
-    const starts = startsWith(kept.starts, this.#self)
+    const stored = await this.#disk.load()
+    const starts = appendStart(stored.starts, this.#self)
     const now = this.#now()
     const members = this.#makeMembers(now)
-    members.load(kept.members, now)
+    members.load(stored.members, now)
     this.#members = members
-    this.#mesh = kept.mesh
+    this.#mesh = stored.mesh
     this.#disk.putStarts(starts)
-    if (members.roster.isRemoved(this.#self.store)) this.#shutOut = 'REMOVED'
-    else if (kept.mesh !== undefined && members.roster.has(this.#self.store)) {
-      members.enter()
+    if (members.roster.isRemoved(this.#self.store)) this.#exclusion = 'REMOVED'
+    else if (stored.mesh !== undefined && members.roster.has(this.#self.store)) {
+      members.addSelf()
       this.#admitted = true
     }
     await this.#disk.synced()
     if (this.#state !== 'new') return
     this.#handshake = new Handshake(this.#context(), starts)
     this.#state = 'running'
-    this.#makeFounder(kept.founding, this.#now())
-    this.#slowBeat(this.#now())
+    this.#startBootstrap(stored.founding, this.#now())
+    this.#slowTick(this.#now())
     for (const peer of this.#peers.all) this.#handshake.sendHello(peer, this.#now())
     if (this.#admitted) this.#announce()
-    else if (this.#shutOut !== undefined) this.#calls.refused(this.#shutOut, removedLine(this.#self.store))
-    this.#heartbeat.start()
+    else if (this.#exclusion !== undefined)
+      this.#calls.refused(this.#exclusion, removedReason(this.#self.store))
+    this.#ticker.start()
   }
 
   /** Announces the shutdown, so that peers need not detect it, and flushes pending writes. */
   async stop(): Promise<void> {
     const ran = this.#state === 'running'
-    if (ran && this.#admitted) this.#gossip.urgent(this.#loaded().awayNews(), AWAY_NEWS_COUNT)
+    if (ran && this.#admitted)
+      this.#gossip.sendUrgent(this.#loadedMembers().shutdownUpdate(), SHUTDOWN_FANOUT)
     this.#state = 'stopped'
-    this.#heartbeat.stop()
+    this.#ticker.stop()
     if (ran) this.#members?.flush()
     await this.#disk.close()
     this.#calls.end()
@@ -138,7 +141,7 @@ export class Membership {
   /** Removes this member from all replica sets before it leaves, so that peers copy its data. This cannot be undone. */
   withdraw(): void {
     this.#assertMember()
-    this.#loaded().withdraw()
+    this.#loadedMembers().withdraw()
   }
 
   /**
@@ -149,7 +152,7 @@ export class Membership {
     this.#leaving = true
     await leaveMesh(this.#self.store, {
       clock: this.#ports.clock,
-      members: this.#loaded(),
+      members: this.#loadedMembers(),
       gossip: this.#gossip,
       retryMs: this.#timings.helloMs,
       isRunning: () => this.#state === 'running',
@@ -159,7 +162,7 @@ export class Membership {
   /** Permanently removes a member that is not live. Resolves when the removal marker is synced locally. */
   async forget(store: StoreId): Promise<void> {
     this.#assertMember()
-    return forgetStore(store, this.#loaded())
+    return forgetStore(store, this.#loadedMembers())
   }
 
   get view(): MemberView {
@@ -179,8 +182,10 @@ export class Membership {
   }
 
   /** During bootstrap, the number of expected members and of connected members (`here`). */
-  get founding(): { readonly expect: number; readonly here: number } | undefined {
-    return this.#founder && { expect: this.#founder.expect, here: this.#founder.here }
+  get bootstrapProgress(): { readonly expect: number; readonly here: number } | undefined {
+    return (
+      this.#bootstrapper && { expect: this.#bootstrapper.expect, here: this.#bootstrapper.connectedCount }
+    )
   }
 
   get isAdmitted(): boolean {
@@ -214,9 +219,9 @@ export class Membership {
    * Records a frame on another channel as proof that the node is alive. Returns the node's member ID if its hello has
    * arrived.
    */
-  heard(node: string): StoreId | undefined {
+  markAlive(node: string): StoreId | undefined {
     const store = this.#peers.get(node)?.hello?.record.store
-    if (store !== undefined) this.#members?.heard(store, this.#now())
+    if (store !== undefined) this.#members?.markAlive(store, this.#now())
     return store
   }
 
@@ -234,7 +239,7 @@ export class Membership {
   /** Sends a connected node the reason for its rejection. Every release reports this code to its operator. */
   reject(node: string, reason: string): void {
     const record = this.#peers.get(node)?.hello?.record
-    if (record !== undefined) this.#handshake?.refuse(node, record, 'NOT_ADMITTED', reason)
+    if (record !== undefined) this.#handshake?.reject(node, record, 'NOT_ADMITTED', reason)
   }
 
   #onConnected(node: string, address: string | undefined): void {
@@ -247,67 +252,68 @@ export class Membership {
     const now = this.#now()
     const store = this.#peers.disconnected(node, now)
     if (this.#state !== 'running' || store === undefined || why !== 'reset') return
-    this.#members?.reset(store, now)
+    this.#members?.onConnectionReset(store, now)
     this.#dial(now)
   }
 
   #onDialFailed(address: string, why: string): void {
     if (this.#state !== 'running' || why !== 'refused') return
-    this.#loaded().dialRefused(address, node => this.#peers.get(node) !== undefined, this.#now())
+    this.#loadedMembers().dialRefused(address, node => this.#peers.get(node) !== undefined, this.#now())
   }
 
   /** True if frequent ticks are needed because admission, a hello, a probe or gossip is pending. */
   get #isBusy(): boolean {
-    if (!this.#admitted || this.#founder !== undefined || this.#loneFounder !== undefined) return true
-    const { detector, newsWaiting } = this.#loaded()
-    return detector.isWaiting || (newsWaiting && this.#peers.hasAny) || this.#peers.hasUnmet
+    if (!this.#admitted || this.#bootstrapper !== undefined || this.#soloBootstrapper !== undefined)
+      return true
+    const { detector, hasPendingUpdates: newsWaiting } = this.#loadedMembers()
+    return detector.isWaiting || (newsWaiting && this.#peers.hasAny) || this.#peers.hasPendingHandshake
   }
 
-  #beat(now: number, late: number): void {
+  #tick(now: number, late: number): void {
     const handshake = this.#handshake as Handshake
-    handshake.beat(now)
-    this.#founder?.beat(now)
-    if (this.#loneFounder?.isTime(now)) this.#foundAlone()
+    handshake.tick(now)
+    this.#bootstrapper?.tick(now)
+    if (this.#soloBootstrapper?.shouldBootstrap(now)) this.#bootstrapSolo()
     if (this.#admitted) {
-      const members = this.#loaded()
-      members.detector.beat(now, late)
-      if (now >= this.#newsAt && members.newsWaiting) {
-        this.#newsAt = now + this.#timings.gossipMs
+      const members = this.#loadedMembers()
+      members.detector.tick(now, late)
+      if (now >= this.#nextGossipAt && members.hasPendingUpdates) {
+        this.#nextGossipAt = now + this.#timings.gossipMs
         this.#gossip.gossip()
       }
     }
-    if (now >= this.#slowAt) this.#slowBeat(now)
+    if (now >= this.#nextSlowTickAt) this.#slowTick(now)
   }
 
-  #slowBeat(now: number): void {
-    this.#slowAt = now + SLOW.beatMs
-    const members = this.#loaded()
+  #slowTick(now: number): void {
+    this.#nextSlowTickAt = now + MAINTENANCE.beatMs
+    const members = this.#loadedMembers()
     this.#dial(now)
     if (!this.#admitted) return
-    members.slowBeat(
+    members.slowTick(
       now,
       this.#mesh?.isKeptOnce === true ? Number.POSITIVE_INFINITY : this.#options.goneAfterMs,
     )
     if (now >= this.#flushAt) {
-      this.#flushAt = now + SLOW.flushMs
+      this.#flushAt = now + MAINTENANCE.flushMs
       members.flush()
     }
-    if (now < this.#knockAt) return
-    this.#knockAt = now + stretched(5 * this.#timings.probeMs, members.detector.health)
+    if (now < this.#nextAwayPingAt) return
+    this.#nextAwayPingAt = now + scaleByHealth(5 * this.#timings.probeMs, members.detector.health)
     this.#gossip.pingAway()
   }
 
   #dial(now: number): void {
-    const members = this.#loaded()
-    const dials = this.#shutOut === undefined
-    const founders = this.#mesh === undefined ? (this.#founder?.addresses ?? []) : []
+    const members = this.#loadedMembers()
+    const dials = this.#exclusion === undefined
+    const founders = this.#mesh === undefined ? (this.#bootstrapper?.addresses ?? []) : []
     this.#peers.dial(
       {
         seeds: dials ? [...this.#options.join, ...founders] : [],
         own: this.#ports.network.addresses,
         members: dials ? members.roster.records : [],
         fallbackMs: this.#timings.dialFallbackMs,
-        crashWaits: store => members.crash.waits(store, now),
+        awaitsRedial: store => members.crash.awaitsRedial(store, now),
       },
       now,
     )
@@ -323,12 +329,12 @@ export class Membership {
     return new Members(deps, own, {
       now: () => this.#now(),
       changed: () => this.#changed(),
-      newsCame: () => this.#heartbeat.retime(),
+      updateQueued: () => this.#ticker.reschedule(),
       suspected: store => this.#calls.later(host => host.suspected(store)),
       refuted: store => this.#calls.later(host => host.refuted(store)),
-      rolledBack: line => this.#shut('STORE_ROLLED_BACK', line),
-      removed: () => this.#shut('REMOVED', removedLine(this.#self.store)),
-      urgent: news => gossip.urgent(news, this.#timings.gossipFanout),
+      rolledBack: reason => this.#exclude('STORE_ROLLED_BACK', reason),
+      removed: () => this.#exclude('REMOVED', removedReason(this.#self.store)),
+      sendUrgent: news => gossip.sendUrgent(news, this.#timings.gossipFanout),
       helpers: store => {
         const stores = gossip.livePeers().map(peer => (peer.hello as MemberHello).record.store)
         return stores.filter(helper => helper !== store)
@@ -341,7 +347,7 @@ export class Membership {
   }
 
   /** Builds the context for `Handshake` and `Gossip`. */
-  #context(): ExchangeContext & HandshakeContext {
+  #context(): GossipContext & HandshakeContext {
     return {
       network: this.#ports.network,
       random: this.#ports.random,
@@ -349,19 +355,19 @@ export class Membership {
       options: this.#options,
       timings: this.#timings,
       peers: this.#peers,
-      members: () => this.#loaded(),
+      members: () => this.#loadedMembers(),
       handshake: () => this.#handshake as Handshake,
-      founder: () => this.#founder,
+      bootstrapper: () => this.#bootstrapper,
       mesh: () => this.#mesh,
       meshId: () => this.#mesh?.meshId,
       isAdmitted: () => this.#admitted,
-      mayEnter: () => this.#shutOut === undefined,
+      mayEnter: () => this.#exclusion === undefined,
       viewId: () => this.viewId,
       send: (node, message) => this.#gossip.send(node, message),
       sendState: (peer, want, now) => this.#gossip.sendState(peer, want, now),
       commit: after => this.#disk.commit(after),
       adopt: (mesh, records) => this.#adopt(mesh, records),
-      refusedBy: (code, line) => this.#onRefusal(code, line),
+      onRejected: (code, reason) => this.#onRejection(code, reason),
     }
   }
 
@@ -370,40 +376,43 @@ export class Membership {
    * waits for admission. With neither, it bootstraps by itself. It also does so if `foundsAlone` is true and it finds
    * no peer.
    */
-  #makeFounder(state: FoundingState | undefined, now: number): void {
-    if (this.#mesh !== undefined || this.#shutOut !== undefined || this.#options.role !== 'node') return
+  #startBootstrap(state: BootstrapState | undefined, now: number): void {
+    if (this.#mesh !== undefined || this.#exclusion !== undefined || this.#options.role !== 'node') return
     const { join, ranges, replicas, isAdoptable, foundsAlone } = this.#options
-    const [members, timings, context] = [this.#loaded(), this.#timings, this.#context()]
+    const [members, timings, context] = [this.#loadedMembers(), this.#timings, this.#context()]
     const search = new MeshSearch(context, { join, timings }, now)
     // A persisted promise still applies if the node restarts without `expect`.
     const expect = this.#options.expect ?? state?.expect
-    if (expect === undefined && join.length === 0) return this.#foundAlone()
+    if (expect === undefined && join.length === 0) return this.#bootstrapSolo()
     if (foundsAlone !== undefined) {
-      const isAlone = (): boolean => expect === undefined || this.#founder?.isAlone === true
-      this.#loneFounder = new LoneFounder(search, { foundsAlone: () => isAlone() && foundsAlone(), timings })
+      const isAlone = (): boolean => expect === undefined || this.#bootstrapper?.isAlone === true
+      this.#soloBootstrapper = new SoloBootstrapper(search, {
+        foundsAlone: () => isAlone() && foundsAlone(),
+        timings,
+      })
     }
     if (expect === undefined) return
     if (state !== undefined && state.expect !== expect) {
-      const line = `this node was first started with mesh.expect ${state.expect}, but the option is now ${expect}. Restore the old value, or start with an empty data directory`
-      this.#calls.refused('EXPECT_DIFFERS', line)
+      const reason = `this node was first started with mesh.expect ${state.expect}, but the option is now ${expect}. Restore the old value, or start with an empty data directory`
+      this.#calls.refused('EXPECT_DIFFERS', reason)
       return
     }
-    this.#founder = new Founder(
+    this.#bootstrapper = new Bootstrapper(
       { ...context, members, disk: this.#disk, search },
       { self: this.#self.store, expect, ranges, replicas, isAdoptable, timings, seeded: join.length > 0 },
       {
         decided: value => this.#adopt(value, value.founders),
-        refused: (code, line) => this.#calls.refused(code, line),
+        refused: (code, reason) => this.#calls.refused(code, reason),
       },
       state,
       now,
     )
   }
 
-  #foundAlone(): void {
+  #bootstrapSolo(): void {
     // Stop participating in any other bootstrap.
-    this.#founder = this.#loneFounder = undefined
-    const mesh = foundedAlone(this.#ports.random, this.#loaded().own, this.#options)
+    this.#bootstrapper = this.#soloBootstrapper = undefined
+    const mesh = soloBootstrapDecision(this.#ports.random, this.#loadedMembers().own, this.#options)
     this.#adopt(mesh, mesh.founders)
   }
 
@@ -411,20 +420,20 @@ export class Membership {
    * Joins the given mesh. The bootstrap decision and the roster are synced in one batch before this node acts as a
    * member.
    */
-  #adopt(mesh: FoundingValue, records: readonly MemberRecord[]): void {
-    if (this.#admitted || this.#adopting || this.#shutOut !== undefined) return
-    const members = this.#loaded()
+  #adopt(mesh: BootstrapDecision, records: readonly MemberRecord[]): void {
+    if (this.#admitted || this.#adopting || this.#exclusion !== undefined) return
+    const members = this.#loadedMembers()
     // If this member is not among the founders, it asks them for admission later.
     const within = records.some(({ store }) => store === this.#self.store)
     this.#adopting = true
     this.#disk.putMesh(mesh)
-    if (within) members.enter()
+    if (within) members.addSelf()
     for (const record of records) members.merge(record)
     this.#disk.commit(() => {
       this.#adopting = false
       this.#mesh = mesh
-      this.#founder = this.#loneFounder = undefined
-      if (!within || this.#shutOut !== undefined) return
+      this.#bootstrapper = this.#soloBootstrapper = undefined
+      if (!within || this.#exclusion !== undefined) return
       this.#admitted = true
       this.#announce()
       // The hello announces the mesh to waiting peers, so that they can join.
@@ -433,27 +442,27 @@ export class Membership {
   }
 
   #announce(): void {
-    const mesh = this.#mesh as FoundingValue
+    const mesh = this.#mesh as BootstrapDecision
     const { meshId, ranges, replicas } = mesh
     this.#calls.later(host => host.founded({ meshId, ranges, replicas }))
     this.#changed()
   }
 
-  #onRefusal(code: RefusalCode, line: string): void {
-    if (code === 'STORE_ROLLED_BACK' || code === 'REMOVED') this.#shut(code, line)
-    else if (code === 'TOO_MANY_FRESH') this.#founder?.stop(line)
-    else this.#calls.refused(code, line)
+  #onRejection(code: RejectionCode, reason: string): void {
+    if (code === 'STORE_ROLLED_BACK' || code === 'REMOVED') this.#exclude(code, reason)
+    else if (code === 'TOO_MANY_FRESH') this.#bootstrapper?.stop(reason)
+    else this.#calls.refused(code, reason)
   }
 
   /** Ends this node's membership. It gives up all ownership, and can return only with a new member ID. */
-  #shut(code: 'REMOVED' | 'STORE_ROLLED_BACK', line: string): void {
-    if (this.#shutOut !== undefined) return
-    this.#shutOut = code
+  #exclude(code: 'REMOVED' | 'STORE_ROLLED_BACK', reason: string): void {
+    if (this.#exclusion !== undefined) return
+    this.#exclusion = code
     this.#admitted = false
-    this.#founder = undefined
+    this.#bootstrapper = undefined
     this.#changed()
-    if (code === 'STORE_ROLLED_BACK') this.#calls.later(host => host.rolledBack(line))
-    else if (!this.#leaving) this.#calls.refused(code, line)
+    if (code === 'STORE_ROLLED_BACK') this.#calls.later(host => host.rolledBack(reason))
+    else if (!this.#leaving) this.#calls.refused(code, reason)
   }
 
   #changed(): void {
@@ -477,7 +486,7 @@ export class Membership {
   #guard(act: () => void): void {
     try {
       act()
-      this.#heartbeat.retime()
+      this.#ticker.reschedule()
     } catch (error) {
       this.#fail(error)
     }
@@ -486,7 +495,7 @@ export class Membership {
   #fail(error: unknown): void {
     if (this.#state === 'stopped') return
     this.#state = 'stopped'
-    this.#heartbeat.stop()
+    this.#ticker.stop()
     this.#admitted = false
     this.#calls.end(error)
   }
@@ -496,7 +505,7 @@ export class Membership {
     if (!this.#admitted) throw new CarillonError('CONFLICT', 'This node has not joined a mesh yet.')
   }
 
-  #loaded(): Members {
+  #loadedMembers(): Members {
     invariant(this.#members !== undefined, 'members are there once the disk is read')
     return this.#members
   }
@@ -512,7 +521,7 @@ export class Membership {
 /** How long `leave` waits for a peer to confirm the removal marker. */
 const LEAVE_MS_MAX = 5000
 /** Number of peers that are sent the removal marker in each attempt. */
-const TOLD = 3
+const LEAVE_FANOUT = 3
 
 interface DepartureContext {
   readonly clock: Clock
@@ -531,12 +540,13 @@ async function leaveMesh(self: StoreId, context: DepartureContext): Promise<void
   await new Promise<void>(resolve => {
     members.remove(self, resolve)
   })
-  const isTold = (): boolean => {
-    const peers = context.isRunning() && gossip.leaveHeard.size === 0 ? gossip.somePeers(TOLD) : []
+  const announceOrFinish = (): boolean => {
+    const peers =
+      context.isRunning() && gossip.leaveConfirmedBy.size === 0 ? gossip.samplePeers(LEAVE_FANOUT) : []
     for (const { node } of peers) gossip.send(node, { type: 'state', want: true, records: [], marks: [self] })
     return peers.length === 0
   }
-  await waitUntil(clock, isTold, { pauseMs: context.retryMs, forMs: LEAVE_MS_MAX })
+  await waitUntil(clock, announceOrFinish, { pauseMs: context.retryMs, forMs: LEAVE_MS_MAX })
 }
 
 /** Resolves when the removal marker is synced locally. Gossip then spreads it. */
@@ -556,6 +566,6 @@ async function forgetStore(store: StoreId, members: Members): Promise<void> {
   })
 }
 
-function removedLine(store: StoreId): string {
+function removedReason(store: StoreId): string {
   return `the node with data store ${store} was removed from the mesh`
 }

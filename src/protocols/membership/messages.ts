@@ -27,17 +27,17 @@ import {
   type ValueOf,
   varuint,
 } from '../../lib/layout.ts'
-import type { Ballot, FoundingValue } from './founding.ts'
-import { ADDRESSES_MAX, addresses, counter, NEWS, record, startId, store } from './member-codec.ts'
+import type { Ballot, BootstrapDecision } from './founding.ts'
+import { ADDRESSES_MAX, addresses, counter, GOSSIP_UPDATE, record, startId, store } from './member-codec.ts'
 
 export const FRAME_BYTES_MAX = 64 * 1024
 /** Maximum `mesh.expect`. A bootstrap decision with this many maximum-size records fits in one frame. */
 export const EXPECT_MAX = 48
 export const STARTS_MAX = 16
-export const NEWS_MAX = 64
+export const UPDATES_PER_FRAME_MAX = 64
 export const RECORDS_MAX = 512
 export const MARKS_MAX = 1024
-const LINE_LENGTH_MAX = 255
+const REASON_LENGTH_MAX = 255
 const REPLICAS_MAX = 16
 const NO_MESH = '0'.repeat(32)
 const VERSION = 1
@@ -46,7 +46,7 @@ const VERSION = 1
  * Reasons for rejecting or stopping a member. These codes must stay stable, because operators and callers depend on
  * them.
  */
-export const REFUSALS = [
+export const REJECTION_CODES = [
   'OTHER_MESH',
   'STORE_ROLLED_BACK',
   'REMOVED',
@@ -54,7 +54,7 @@ export const REFUSALS = [
   'TOO_MANY_FRESH',
   'EXPECT_DIFFERS',
 ] as const
-export type RefusalCode = (typeof REFUSALS)[number]
+export type RejectionCode = (typeof REJECTION_CODES)[number]
 
 const meshId = hex(16)
 const viewId = hex(8)
@@ -74,7 +74,7 @@ const founding = mapped(
     replicas: upTo(REPLICAS_MAX),
     founders: list(record, EXPECT_MAX),
   }),
-  (value): FoundingValue => (value.replicas === 0 ? { ...value, replicas: 1, isKeptOnce: true } : value),
+  (value): BootstrapDecision => (value.replicas === 0 ? { ...value, replicas: 1, isKeptOnce: true } : value),
   value => (value.isKeptOnce === true ? { ...value, replicas: 0 } : value),
 )
 
@@ -104,16 +104,16 @@ const HELLO = struct(
   },
 )
 
-function frameWith<N>(piece: Layout<N>) {
-  const news = list(piece, NEWS_MAX)
+function frameWith<N>(update: Layout<N>) {
+  const news = list(update, UPDATES_PER_FRAME_MAX)
   const messages = {
     hello: HELLO,
     /** `store` and `startId` identify the rejected process, so a delayed rejection cannot stop a later start. */
     refuse: {
-      code: oneOf(REFUSALS),
+      code: oneOf(REJECTION_CODES),
       store,
       startId,
-      line: clipped(ascii, all => all.slice(0, LINE_LENGTH_MAX)),
+      line: clipped(ascii, all => all.slice(0, REASON_LENGTH_MAX)),
     },
     join: { store },
     /** Admits the receiver. `records` is one chunk of the view `viewId`, which has `stores` members in total. */
@@ -140,7 +140,7 @@ function frameWith<N>(piece: Layout<N>) {
   )
 }
 
-const RECEIVED = frameWith(NEWS)
+const RECEIVED = frameWith(GOSSIP_UPDATE)
 /** Outgoing frames take pre-encoded updates, because each update is sent many times. */
 const SENT = frameWith(rest)
 

@@ -6,7 +6,7 @@ import type { Network } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
 import type { Store } from '../../ports/store.ts'
 import { ADDRESS_LENGTH_MAX, WEIGHT_MAX, ZONE_LENGTH_MAX } from './member-codec.ts'
-import { EXPECT_MAX, type MemberRole, type RefusalCode } from './messages.ts'
+import { EXPECT_MAX, type MemberRole, type RejectionCode } from './messages.ts'
 import type { TimingProfile } from './timings.ts'
 import type { MemberRecord, MemberView, StoreId } from './view.ts'
 
@@ -111,7 +111,14 @@ export interface MembershipPorts {
   readonly random: Random
   readonly network: Pick<
     Network,
-    'self' | 'addresses' | 'frameBytesMax' | 'connect' | 'forget' | 'isSought' | 'disconnect' | 'send'
+    | 'self'
+    | 'addresses'
+    | 'frameBytesMax'
+    | 'connect'
+    | 'forget'
+    | 'isFirstContactPending'
+    | 'disconnect'
+    | 'send'
   >
   /** An open store; membership uses the keys that begin with `v`. */
   readonly store: Pick<Store, 'getMany' | 'cursor' | 'write'>
@@ -153,11 +160,11 @@ export interface MembershipHost {
    * A peer rejected this member, or this member had to stop. Called once per distinct `reason`, which is a message for
    * the operator.
    */
-  refused(code: RefusalCode, line: string): void
+  refused(code: RejectionCode, reason: string): void
   /**
    * This member's data is an outdated copy. The member has lost all ownership and must restart with a new member ID.
    */
-  rolledBack(line: string): void
+  rolledBack(reason: string): void
   /** The protocol has stopped because of a disk failure or a violated invariant. */
   failed(error: unknown): void
 }
@@ -194,15 +201,15 @@ function invalid(field: string, allowed: string, value: unknown): CarillonError 
 // view. Each rejection is reported once. The number of distinct rejections is capped, because their messages come from
 // peers.
 
-const REFUSALS_TOLD_MAX = 100
+const REPORTED_REJECTIONS_MAX = 100
 
-export class HostCalls {
+export class HostNotifier {
   readonly #clock: Clock
   readonly #host: MembershipHost
-  readonly #refusals = new Set<string>()
-  #viewTold: string | undefined
-  #tellsView = false
-  #over = false
+  readonly #rejections = new Set<string>()
+  #reportedViewKey: string | undefined
+  #isViewReportPending = false
+  #isStopped = false
 
   constructor(clock: Clock, host: MembershipHost) {
     this.#clock = clock
@@ -211,22 +218,22 @@ export class HostCalls {
 
   /** Suppresses further callbacks. If `error` is given, reports it through `failed`. */
   end(error?: unknown): void {
-    if (this.#over) return
-    this.#over = true
+    if (this.#isStopped) return
+    this.#isStopped = true
     if (error !== undefined) this.#clock.defer(() => this.#host.failed(error))
   }
 
-  later(queueNews: (host: MembershipHost) => void): void {
+  later(callback: (host: MembershipHost) => void): void {
     this.#clock.defer(() => {
-      if (!this.#over) queueNews(this.#host)
+      if (!this.#isStopped) callback(this.#host)
     })
   }
 
-  refused(code: RefusalCode, line: string): void {
-    const key = `${code} ${line}`
-    if (this.#refusals.has(key) || this.#refusals.size >= REFUSALS_TOLD_MAX) return
-    this.#refusals.add(key)
-    this.later(host => host.refused(code, line))
+  refused(code: RejectionCode, reason: string): void {
+    const key = `${code} ${reason}`
+    if (this.#rejections.has(key) || this.#rejections.size >= REPORTED_REJECTIONS_MAX) return
+    this.#rejections.add(key)
+    this.later(host => host.refused(code, reason))
   }
 
   /**
@@ -236,15 +243,15 @@ export class HostCalls {
   viewMayHaveChanged(
     current: () => { readonly view: MemberView; readonly admitted: boolean } | undefined,
   ): void {
-    if (this.#tellsView) return
-    this.#tellsView = true
+    if (this.#isViewReportPending) return
+    this.#isViewReportPending = true
     this.later(host => {
-      this.#tellsView = false
+      this.#isViewReportPending = false
       const now = current()
       if (now === undefined) return
-      const told = `${now.view.id} ${now.admitted}`
-      if (told === this.#viewTold) return
-      this.#viewTold = told
+      const viewKey = `${now.view.id} ${now.admitted}`
+      if (viewKey === this.#reportedViewKey) return
+      this.#reportedViewKey = viewKey
       host.viewChanged(now.view)
     })
   }

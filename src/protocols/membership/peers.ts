@@ -9,9 +9,9 @@ import type { MemberHello } from './messages.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
 /** How long an address of another mesh is not dialled. */
-const FOREIGN_MS = 600_000
+const OTHER_MESH_BACKOFF_MS = 600_000
 /** Maximum tracked addresses of other meshes, and maximum tracked disconnection times. */
-const KEPT_MAX = 4096
+const TRACKED_MAX = 4096
 
 export interface ConnectedPeer {
   readonly node: string
@@ -33,7 +33,7 @@ export class Peers {
   readonly #byNode = new Map<string, ConnectedPeer>()
   readonly #byStore = new Map<StoreId, ConnectedPeer>()
   /** Peers whose handshake may be incomplete. The `handshaking` getter removes the completed ones lazily. */
-  readonly #unmet = new Set<ConnectedPeer>()
+  readonly #handshaking = new Set<ConnectedPeer>()
   readonly #dialled = new Set<string>()
   /** Addresses of another mesh, and until when they are not dialled. They expire, as addresses move. */
   readonly #foreign = new Map<string, number>()
@@ -56,13 +56,14 @@ export class Peers {
   }
 
   /** Peers whose handshake is incomplete. The set is usually empty, which saves scanning all peers on every tick. */
-  get unmet(): Iterable<ConnectedPeer> {
-    for (const peer of this.#unmet) if (peer.confirmed && peer.hello !== undefined) this.#unmet.delete(peer)
-    return this.#unmet
+  get handshaking(): Iterable<ConnectedPeer> {
+    for (const peer of this.#handshaking)
+      if (peer.confirmed && peer.hello !== undefined) this.#handshaking.delete(peer)
+    return this.#handshaking
   }
 
-  get hasUnmet(): boolean {
-    for (const _ of this.unmet) return true
+  get hasPendingHandshake(): boolean {
+    for (const _ of this.handshaking) return true
     return false
   }
 
@@ -84,7 +85,7 @@ export class Peers {
       nextJoinAt: now,
     }
     this.#byNode.set(node, peer)
-    this.#unmet.add(peer)
+    this.#handshaking.add(peer)
     this.#lostAt.delete(node)
     return peer
   }
@@ -94,15 +95,15 @@ export class Peers {
     const peer = this.#byNode.get(node)
     if (peer === undefined) return undefined
     this.#byNode.delete(node)
-    this.#unmet.delete(peer)
+    this.#handshaking.delete(peer)
     // Skip clients. They use new IDs all the time, send no hello and are never dialed.
-    if (peer.hello !== undefined && this.#lostAt.size < KEPT_MAX) this.#lostAt.set(node, now)
+    if (peer.hello !== undefined && this.#lostAt.size < TRACKED_MAX) this.#lostAt.set(node, now)
     const store = peer.hello?.record.store
     if (store !== undefined && this.#byStore.get(store) === peer) this.#byStore.delete(store)
     return store
   }
 
-  introduced(peer: ConnectedPeer, hello: MemberHello, meshId: string | undefined): void {
+  recordHello(peer: ConnectedPeer, hello: MemberHello, meshId: string | undefined): void {
     const before = peer.hello?.record.store
     if (before !== undefined && this.#byStore.get(before) === peer) this.#byStore.delete(before)
     peer.hello = hello
@@ -112,11 +113,11 @@ export class Peers {
 
   /** Stops dialing an address for a while, because it belongs to another mesh. */
   foreign(address: string, now: number): void {
-    if (this.#foreign.size < KEPT_MAX) this.#foreign.set(address, now + FOREIGN_MS)
+    if (this.#foreign.size < TRACKED_MAX) this.#foreign.set(address, now + OTHER_MESH_BACKOFF_MS)
   }
 
   /** Counts the peers that have sent a hello but are not members. `strangersMax` limits this number. */
-  strangers(isMember: (store: StoreId) => boolean): number {
+  countNonMembers(isMember: (store: StoreId) => boolean): number {
     let count = 0
     for (const { hello } of this.#byNode.values())
       if (hello !== undefined && !isMember(hello.record.store)) count++
@@ -124,11 +125,11 @@ export class Peers {
   }
 
   /** Dials exactly the wanted addresses, and forgets all others. */
-  dial(wanted: DialWish, now: number): void {
+  dial(wanted: DialTargets, now: number): void {
     const addresses = new Set<string>()
     for (const seed of wanted.seeds) addresses.add(seed)
     for (const member of wanted.members) {
-      if (!this.#wants(member, wanted, now)) continue
+      if (!this.#shouldDial(member, wanted, now)) continue
       for (const address of member.addresses) addresses.add(address)
     }
     for (const own of wanted.own) addresses.delete(own)
@@ -148,12 +149,12 @@ export class Peers {
     }
   }
 
-  #wants(member: MemberRecord, wanted: DialWish, now: number): boolean {
+  #shouldDial(member: MemberRecord, wanted: DialTargets, now: number): boolean {
     const { node, store } = member
     if (node === this.#network.self) return false
     if (this.#network.self < node) return true
     if (this.#byNode.has(node)) return false
-    if (wanted.crashWaits(store)) return true
+    if (wanted.awaitsRedial(store)) return true
     let lostAt = this.#lostAt.get(node)
     if (lostAt === undefined) {
       lostAt = now
@@ -163,11 +164,11 @@ export class Peers {
   }
 }
 
-export interface DialWish {
+export interface DialTargets {
   readonly seeds: readonly string[]
   readonly own: readonly string[]
   readonly members: Iterable<MemberRecord>
   readonly fallbackMs: number
   /** Returns true if a refused dial to this member would count as a crash vote. */
-  crashWaits(store: StoreId): boolean
+  awaitsRedial(store: StoreId): boolean
 }

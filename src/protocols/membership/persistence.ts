@@ -12,11 +12,11 @@
 
 import { CarillonError } from '../../errors.ts'
 import { CorruptBytes } from '../../lib/bytes.ts'
-import { openJson, sealJson } from '../../lib/checksum.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
-import type { FoundingState, FoundingValue } from './founding.ts'
+import type { BootstrapDecision, BootstrapState } from './founding.ts'
 import { STARTS_MAX } from './messages.ts'
-import type { StoreMemory } from './rollback-check.ts'
+import type { StartHistory } from './rollback-check.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
 export interface OwnStart {
@@ -29,24 +29,24 @@ export interface OwnStart {
  * The value of a `vr` key. A member known only from gossip has no `memory` of starts, and one that only asked to join
  * has no `record`.
  */
-export interface KeptMember {
+export interface StoredMember {
   readonly record: MemberRecord | undefined
-  readonly memory: StoreMemory | undefined
+  readonly memory: StartHistory | undefined
   readonly removed: boolean
 }
 
-interface Kept {
-  readonly mesh: FoundingValue | undefined
-  readonly founding: FoundingState | undefined
+interface StoredMembership {
+  readonly mesh: BootstrapDecision | undefined
+  readonly founding: BootstrapState | undefined
   readonly starts: readonly OwnStart[]
-  readonly members: ReadonlyMap<StoreId, KeptMember>
+  readonly members: ReadonlyMap<StoreId, StoredMember>
 }
 
-const V = 0x76
+const MEMBERSHIP_PREFIX = 0x76
 /** Key of the bootstrap decision. It exists permanently in every store that has joined a mesh. */
-export const MESH_KEY = Uint8Array.of(V, 0x6d)
-const FOUNDING_KEY = Uint8Array.of(V, 0x66)
-const STARTS_KEY = Uint8Array.of(V, 0x73)
+export const MESH_KEY = Uint8Array.of(MEMBERSHIP_PREFIX, 0x6d)
+const BOOTSTRAP_KEY = Uint8Array.of(MEMBERSHIP_PREFIX, 0x66)
+const STARTS_KEY = Uint8Array.of(MEMBERSHIP_PREFIX, 0x73)
 const PAGE = 500
 
 export class MembershipDisk {
@@ -66,10 +66,13 @@ export class MembershipDisk {
     this.#failed = failed
   }
 
-  async load(): Promise<Kept> {
-    const [mesh, founding, starts] = await this.#store.getMany([MESH_KEY, FOUNDING_KEY, STARTS_KEY])
-    const members = new Map<StoreId, KeptMember>()
-    const cursor = this.#store.cursor({ gte: Uint8Array.of(V, 0x72), lt: Uint8Array.of(V, 0x73) })
+  async load(): Promise<StoredMembership> {
+    const [mesh, founding, starts] = await this.#store.getMany([MESH_KEY, BOOTSTRAP_KEY, STARTS_KEY])
+    const members = new Map<StoreId, StoredMember>()
+    const cursor = this.#store.cursor({
+      gte: Uint8Array.of(MEMBERSHIP_PREFIX, 0x72),
+      lt: Uint8Array.of(MEMBERSHIP_PREFIX, 0x73),
+    })
     try {
       for (;;) {
         const page = await cursor.next(PAGE)
@@ -78,7 +81,7 @@ export class MembershipDisk {
           const store = Buffer.from(key.subarray(2)).toString('hex') as StoreId
           members.set(
             store,
-            openJson(value, `the member ${store}`, json => keptOf(json)),
+            parseChecksummedJson(value, `the member ${store}`, json => parseStoredMember(json)),
           )
         }
       }
@@ -88,30 +91,40 @@ export class MembershipDisk {
     return {
       mesh:
         mesh &&
-        openJson(mesh, 'the mesh identity record', json => objectOf(json) as unknown as FoundingValue),
+        parseChecksummedJson(
+          mesh,
+          'the mesh identity record',
+          json => objectOf(json) as unknown as BootstrapDecision,
+        ),
       founding:
         founding &&
-        openJson(founding, 'the bootstrap record', json => objectOf(json) as unknown as FoundingState),
+        parseChecksummedJson(
+          founding,
+          'the bootstrap record',
+          json => objectOf(json) as unknown as BootstrapState,
+        ),
       starts:
-        starts === undefined ? [] : openJson(starts, 'the list of node starts', json => json as OwnStart[]),
+        starts === undefined
+          ? []
+          : parseChecksummedJson(starts, 'the list of node starts', json => json as OwnStart[]),
       members,
     }
   }
 
-  putMesh(value: FoundingValue): void {
+  putMesh(value: BootstrapDecision): void {
     this.#put(MESH_KEY, value)
   }
 
-  putFounding(state: FoundingState): void {
-    this.#put(FOUNDING_KEY, state)
+  putBootstrapState(state: BootstrapState): void {
+    this.#put(BOOTSTRAP_KEY, state)
   }
 
   putStarts(starts: readonly OwnStart[]): void {
     this.#put(STARTS_KEY, starts)
   }
 
-  putMember(store: StoreId, kept: KeptMember): void {
-    this.#put(memberKey(store), kept)
+  putMember(store: StoreId, stored: StoredMember): void {
+    this.#put(memberKey(store), stored)
   }
 
   /** Syncs the buffered writes, then calls `after`. */
@@ -142,7 +155,7 @@ export class MembershipDisk {
   }
 
   #put(key: Uint8Array, value: unknown): void {
-    this.#ops.push({ type: 'put', key, value: sealJson(value) })
+    this.#ops.push({ type: 'put', key, value: toChecksummedJson(value) })
   }
 
   async #write(): Promise<void> {
@@ -173,17 +186,17 @@ export class MembershipDisk {
 }
 
 /** Returns this member's most recent starts, oldest first, with the given start appended. */
-export function startsWith(kept: readonly OwnStart[], { store, boot, startId }: OwnStart): OwnStart[] {
-  const own = kept.filter(start => start.store === store && start.boot !== boot)
+export function appendStart(stored: readonly OwnStart[], { store, boot, startId }: OwnStart): OwnStart[] {
+  const own = stored.filter(start => start.store === store && start.boot !== boot)
   return [...own, { store, boot, startId }].slice(-STARTS_MAX)
 }
 
 function memberKey(store: StoreId): Uint8Array {
-  return Uint8Array.from([V, 0x72, ...Buffer.from(store, 'hex')])
+  return Uint8Array.from([MEMBERSHIP_PREFIX, 0x72, ...Buffer.from(store, 'hex')])
 }
 
-function keptOf(json: unknown): KeptMember {
-  const { record, memory, removed } = objectOf(json) as Partial<KeptMember>
+function parseStoredMember(json: unknown): StoredMember {
+  const { record, memory, removed } = objectOf(json) as Partial<StoredMember>
   return { record, memory, removed: removed === true }
 }
 

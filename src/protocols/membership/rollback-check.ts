@@ -10,7 +10,7 @@
  * A member also lists its earlier starts, because it could reach an unused boot number by restarting in isolation.
  */
 
-export interface StoreMemory {
+export interface StartHistory {
   readonly boot: number
   readonly startId: string
   /** The highest synced journal sequence that the store has reported. */
@@ -29,11 +29,11 @@ export interface StartClaim {
 }
 
 type StartVerdict =
-  | { readonly ok: true; readonly memory: StoreMemory; readonly changed: boolean }
+  | { readonly ok: true; readonly memory: StartHistory; readonly changed: boolean }
   | { readonly ok: false; readonly why: string }
 
 /** Checks a claimed start against the member's known history. If it is valid, returns the updated history. */
-export function checkRollback(memory: StoreMemory | undefined, claim: StartClaim): StartVerdict {
+export function checkRollback(memory: StartHistory | undefined, claim: StartClaim): StartVerdict {
   const { boot, startId, startSeq, journalSeq } = claim
   if (memory === undefined) return { ok: true, memory: { boot, startId, journalSeq }, changed: true }
   if (boot < memory.boot)
@@ -54,11 +54,11 @@ export function checkRollback(memory: StoreMemory | undefined, claim: StartClaim
       why: `this node's data is missing recent writes: it ends at write ${startSeq}, but the node had already saved write ${memory.journalSeq}`,
     }
   }
-  const told = claim.starts.find(start => start.boot === memory.boot)
-  if (told !== undefined && told.startId !== memory.startId) {
+  const claimedStart = claim.starts.find(start => start.boot === memory.boot)
+  if (claimedStart !== undefined && claimedStart.startId !== memory.startId) {
     return {
       ok: false,
-      why: `this node's data is a different copy from the one that the mesh last saw, at startup number ${told.boot}`,
+      why: `this node's data is a different copy from the one that the mesh last saw, at startup number ${claimedStart.boot}`,
     }
   }
   return {
@@ -69,6 +69,6 @@ export function checkRollback(memory: StoreMemory | undefined, claim: StartClaim
 }
 
 /** Updates the history with the sequence number from a ping. Lower numbers and other boots are ignored. */
-export function withSequence(memory: StoreMemory, boot: number, journalSeq: number): StoreMemory {
+export function withSequence(memory: StartHistory, boot: number, journalSeq: number): StartHistory {
   return boot !== memory.boot || journalSeq <= memory.journalSeq ? memory : { ...memory, journalSeq }
 }

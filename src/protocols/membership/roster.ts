@@ -14,8 +14,8 @@ import {
   type StoreId,
   type ViewHash,
   ViewHasher,
-  type ViewStore,
-  viewStoreOf,
+  type ViewMember,
+  viewMemberOf,
 } from './view.ts'
 
 interface RosterLimits {
@@ -28,7 +28,7 @@ interface RosterLimits {
 export class Roster {
   readonly #limits: RosterLimits
   readonly #records = new Map<StoreId, MemberRecord>()
-  readonly #marks = new Set<StoreId>()
+  readonly #removalMarkers = new Set<StoreId>()
   /** The current and previous member IDs of each node. Usually there is only one. */
   readonly #byNode = new Map<string, Set<StoreId>>()
   readonly #hasher = new ViewHasher()
@@ -56,7 +56,7 @@ export class Roster {
   }
 
   isRemoved(store: StoreId): boolean {
-    return this.#marks.has(store)
+    return this.#removalMarkers.has(store)
   }
 
   get records(): IterableIterator<MemberRecord> {
@@ -64,12 +64,12 @@ export class Roster {
   }
 
   get marks(): IterableIterator<StoreId> {
-    return this.#marks.values()
+    return this.#removalMarkers.values()
   }
 
   /** Merges a record. Returns false if nothing changed, and otherwise the previous record. */
   merge(record: MemberRecord): { readonly before: MemberRecord | undefined } | false {
-    if (this.#marks.has(record.store)) return false
+    if (this.#removalMarkers.has(record.store)) return false
     const before = this.#records.get(record.store)
     if (before === undefined && this.#records.size >= this.#limits.membersMax) return false
     // Fast path: most incoming records are already known.
@@ -82,14 +82,14 @@ export class Roster {
 
   /** Adds a removal marker. Returns false if the member was already removed. */
   remove(store: StoreId): boolean {
-    if (this.#marks.has(store)) return false
-    if (this.#marks.size >= this.#limits.marksMax) {
-      for (const oldest of this.#marks) {
-        this.#marks.delete(oldest)
+    if (this.#removalMarkers.has(store)) return false
+    if (this.#removalMarkers.size >= this.#limits.marksMax) {
+      for (const oldest of this.#removalMarkers) {
+        this.#removalMarkers.delete(oldest)
         break
       }
     }
-    this.#marks.add(store)
+    this.#removalMarkers.add(store)
     const record = this.#records.get(store)
     if (record !== undefined) {
       this.#records.delete(store)
@@ -102,7 +102,7 @@ export class Roster {
   }
 
   /** Returns the node's current and previous member IDs. */
-  at(node: string): Iterable<StoreId> {
+  membersOfNode(node: string): Iterable<StoreId> {
     return this.#byNode.get(node) ?? []
   }
 
@@ -112,8 +112,8 @@ export class Roster {
   }
 
   /** Returns the members, sorted by ID. */
-  stores(): ViewStore[] {
-    return [...this.#records.values()].map(viewStoreOf).sort((a, b) => (a.store < b.store ? -1 : 1))
+  stores(): ViewMember[] {
+    return [...this.#records.values()].map(viewMemberOf).sort((a, b) => (a.store < b.store ? -1 : 1))
   }
 
   #forgetNode({ node, store }: MemberRecord): void {

@@ -22,7 +22,7 @@ export function stateChunks(
 ): StateChunk[] {
   const chunks: { records: MemberRecord[]; marks: StoreId[] }[] = [{ records: [], marks: [] }]
   let bytes = 0
-  const room = (wanted: number, full: (chunk: StateChunk) => boolean) => {
+  const chunkWithSpace = (wanted: number, full: (chunk: StateChunk) => boolean) => {
     const last = chunks[chunks.length - 1] as (typeof chunks)[number]
     if (bytes + wanted <= bytesMax && !full(last)) {
       bytes += wanted
@@ -35,8 +35,8 @@ export function stateChunks(
     return next
   }
   for (const record of records)
-    room(bytesOf(record), chunk => chunk.records.length >= RECORDS_MAX).records.push(record)
-  for (const mark of marks) room(16, chunk => chunk.marks.length >= MARKS_MAX).marks.push(mark)
+    chunkWithSpace(bytesOf(record), chunk => chunk.records.length >= RECORDS_MAX).records.push(record)
+  for (const mark of marks) chunkWithSpace(16, chunk => chunk.marks.length >= MARKS_MAX).marks.push(mark)
   return chunks
 }
 
@@ -54,7 +54,7 @@ const VIEWS_MAX = 8
  * Assembles a new member's first view from `welcome` frames. Each frame has a view ID and a member count. Equal IDs
  * mean equal views, so frames from different senders can be combined. The number and size of partial views are bounded.
  */
-export class Welcome {
+export class WelcomeAssembler {
   readonly #storesMax: number
   /** Partial views by ID, with the most recently updated last. */
   readonly #views = new Map<string, Map<StoreId, MemberRecord>>()
@@ -64,7 +64,7 @@ export class Welcome {
   }
 
   /** Adds a chunk. Returns the view's records once they are complete, and undefined until then. */
-  take({ viewId, stores, records }: WelcomePart): readonly MemberRecord[] | undefined {
+  addChunk({ viewId, stores, records }: WelcomePart): readonly MemberRecord[] | undefined {
     const known = this.#views.get(viewId) ?? new Map<StoreId, MemberRecord>()
     this.#views.delete(viewId)
     if (stores > this.#storesMax || records.length > stores) return undefined

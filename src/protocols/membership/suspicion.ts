@@ -29,7 +29,7 @@ export class Suspicion {
   /** Members that this node has asked to probe the suspect. */
   readonly #helpers = new Set<StoreId>()
   /** Times of the extra indirect probes of the suspect. */
-  #indirectAts: number[] = []
+  #indirectProbeTimes: number[] = []
   /** When this node's own probe failed, or undefined if only other members suspect the member. */
   #ownAt: number | undefined
 
@@ -68,13 +68,13 @@ export class Suspicion {
     return this.#confirmations.size === 0
   }
 
-  askedThrough(now: number): void {
-    this.#indirectAts.push(now)
+  recordIndirectProbe(now: number): void {
+    this.#indirectProbeTimes.push(now)
   }
 
   /** Returns true if `times` indirect probes were sent and have had time to be acknowledged. */
-  hadAnswers(times: number, now: number, ackMs: number): boolean {
-    const at = this.#indirectAts[times - 1]
+  hasProbedIndirectly(times: number, now: number, ackMs: number): boolean {
+    const at = this.#indirectProbeTimes[times - 1]
     return at !== undefined && now >= at + ackMs
   }
 
@@ -91,7 +91,7 @@ export class Suspicion {
   postpone(ms: number): void {
     this.#startedAt += ms
     if (this.#ownAt !== undefined) this.#ownAt += ms
-    this.#indirectAts = this.#indirectAts.map(at => at + ms)
+    this.#indirectProbeTimes = this.#indirectProbeTimes.map(at => at + ms)
   }
 
   /** Returns the time at which the suspicion expires, given the current confirmations and `count` live members. */

@@ -52,7 +52,7 @@ export interface Timings {
 }
 
 /** Intervals of infrequent maintenance. */
-export const SLOW = {
+export const MAINTENANCE = {
   /** Interval for updating dial targets and marking members as `gone`. */
   beatMs: 500,
   /** In an idle mesh, maintenance may be delayed this long to share a wake-up with the next probe. */
@@ -140,7 +140,7 @@ export function suspicionMs(confirmations: number, wanted: number, minMs: number
 }
 
 /** Scales a probe interval or timeout by the local health score. */
-export function stretched(ms: number, health: number): number {
+export function scaleByHealth(ms: number, health: number): number {
   return ms * (1 + health)
 }
 
@@ -161,14 +161,14 @@ export function settleMs(timings: Timings, count: number): number {
  * Grace period for a member whose node has appeared with a new member ID. It lets the old member refute, in case two
  * processes share a node identity.
  */
-const SUCCEEDED_MS = 2000
+const REPLACED_GRACE_MS = 2000
 
 /**
  * Returns how long a member stays `away` before it is `gone` and its ranges move. A replaced member will not return, so
  * its wait is short.
  */
-export function goneAfter(goneAfterMs: number, isSucceeded: boolean): number {
-  return isSucceeded ? Math.min(goneAfterMs, SUCCEEDED_MS) : goneAfterMs
+export function goneAfter(goneAfterMs: number, isReplaced: boolean): number {
+  return isReplaced ? Math.min(goneAfterMs, REPLACED_GRACE_MS) : goneAfterMs
 }
 
 /**
@@ -185,7 +185,7 @@ export function quorumOf(replicas: number, rosterSize: number): number {
 }
 
 /** Returns the Paxos majority for a bootstrap of `expect` members. */
-export function foundingQuorum(expect: number): number {
+export function bootstrapQuorum(expect: number): number {
   return Math.floor(expect / 2) + 1
 }
 
@@ -193,27 +193,27 @@ export function foundingQuorum(expect: number): number {
 // pending, it ticks every `beatMs`, so a late tick reveals a local pause (D2). Otherwise, it sleeps until the next
 // deadline. `reschedule` runs after every event, and may move the next tick earlier or later.
 
-interface HeartbeatHost {
+interface TickerHost {
   /** Returns true while pending work requires frequent ticks. */
   isBusy(): boolean
   /** Returns the next deadline in monotonic ms. */
   nextAt(): number
   /** `lateMs` is how much later than scheduled the tick fired. */
-  beat(now: number, lateMs: number): void
+  tick(now: number, lateMs: number): void
 }
 
-export class Heartbeat {
+export class Ticker {
   readonly #clock: Clock
   readonly #beatMs: number
-  readonly #host: HeartbeatHost
+  readonly #host: TickerHost
   readonly #earliestTimer: EarliestTimer
   #isRunning = false
 
-  constructor(clock: Clock, beatMs: number, host: HeartbeatHost) {
+  constructor(clock: Clock, beatMs: number, host: TickerHost) {
     this.#clock = clock
     this.#beatMs = beatMs
     this.#host = host
-    this.#earliestTimer = new EarliestTimer(clock, at => this.#ring(at))
+    this.#earliestTimer = new EarliestTimer(clock, at => this.#onTimer(at))
   }
 
   start(): void {
@@ -227,7 +227,7 @@ export class Heartbeat {
   }
 
   /** Call when `isBusy` or `nextAt` may have changed. */
-  retime(): void {
+  reschedule(): void {
     const now = this.#clock.monotonic()
     // Do not move an overdue tick, because its lateness is the evidence of a local pause.
     if (!this.#isRunning || this.#earliestTimer.at <= now) return
@@ -237,9 +237,9 @@ export class Heartbeat {
       this.#earliestTimer.set(next)
   }
 
-  #ring(meantFor: number): void {
+  #onTimer(scheduledAt: number): void {
     const now = this.#clock.monotonic()
-    this.#host.beat(now, Math.max(0, now - meantFor))
-    this.retime()
+    this.#host.tick(now, Math.max(0, now - scheduledAt))
+    this.reschedule()
   }
 }

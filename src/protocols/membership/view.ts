@@ -31,7 +31,7 @@ export interface MemberRecord {
 }
 
 /** The member information that range placement and operators see. */
-export interface ViewStore {
+export interface ViewMember {
   readonly store: StoreId
   readonly node: string
   readonly boot: number
@@ -54,10 +54,10 @@ export interface MemberView {
   /** True if each range has only one replica, and is unavailable while that member is `away`. */
   readonly isKeptOnce?: true | undefined
   /** The members, sorted by ID. */
-  readonly stores: readonly ViewStore[]
+  readonly stores: readonly ViewMember[]
 }
 
-export function badness(state: MemberState): number {
+export function stateSeverity(state: MemberState): number {
   return MEMBER_STATES.indexOf(state)
 }
 
@@ -66,7 +66,7 @@ function compareRecords(a: MemberRecord, b: MemberRecord): number {
   return (
     a.boot - b.boot ||
     a.incarnation - b.incarnation ||
-    badness(a.state) - badness(b.state) ||
+    stateSeverity(a.state) - stateSeverity(b.state) ||
     compareDetails(a, b)
   )
 }
@@ -89,7 +89,7 @@ function detailsOf({ node, zone, weight, addresses, startId }: MemberRecord): st
   return JSON.stringify([startId, node, zone, weight, addresses])
 }
 
-export function viewStoreOf(record: MemberRecord): ViewStore {
+export function viewMemberOf(record: MemberRecord): ViewMember {
   const { store, node, boot, startId, state, zone, weight, addresses } = record
   return { store, node, boot, startId, state, zone, weight, addresses }
 }
@@ -103,23 +103,23 @@ export function viewStoreOf(record: MemberRecord): ViewStore {
 
 export type ViewHash = string
 
-type HashedStore = Pick<ViewStore, 'node' | 'store' | 'boot' | 'state' | 'weight' | 'zone'>
+type HashedMember = Pick<ViewMember, 'node' | 'store' | 'boot' | 'state' | 'weight' | 'zone'>
 
 export class ViewHasher {
   #hi = 0
   #lo = 0
   #count = 0
 
-  add(line: HashedStore): void {
-    const { hi, lo } = lineHash(line)
+  add(member: HashedMember): void {
+    const { hi, lo } = memberHash(member)
     const sum = this.#lo + lo
     this.#lo = sum >>> 0
     this.#hi = (this.#hi + hi + (sum > 0xffff_ffff ? 1 : 0)) >>> 0
     this.#count++
   }
 
-  remove(line: HashedStore): void {
-    const { hi, lo } = lineHash(line)
+  remove(member: HashedMember): void {
+    const { hi, lo } = memberHash(member)
     const difference = this.#lo - lo
     this.#lo = difference >>> 0
     this.#hi = (this.#hi - hi - (difference < 0 ? 1 : 0)) >>> 0
@@ -131,6 +131,6 @@ export class ViewHasher {
   }
 }
 
-function lineHash({ node, store, boot, state, weight, zone }: HashedStore): Hash64 {
+function memberHash({ node, store, boot, state, weight, zone }: HashedMember): Hash64 {
   return hash64(JSON.stringify([node, store, boot, state, weight, zone]))
 }

@@ -16,13 +16,13 @@ import type { Dot } from '../../model/task/versions.ts'
 import type { Replica } from './range/replica.ts'
 import type { VersionVector } from './version-vector.ts'
 
-export type RequiredCopies = 'any' | 'up' | 'majority' | 'all'
+export type AckLevel = 'any' | 'up' | 'majority' | 'all'
 
 /** Called with the number of replicas that have the change. */
 export type Acknowledged = (copies: number) => void
 
 /** Returns the default acknowledgement level. A mesh of two uses `up`, so it keeps working when one member is down. */
-export function defaultCopies(rosterSize: number): RequiredCopies {
+export function defaultAckLevel(rosterSize: number): AckLevel {
   return rosterSize === 2 ? 'up' : 'majority'
 }
 
@@ -39,19 +39,19 @@ export interface AckView {
 }
 
 interface WaitingChange extends Dot {
-  readonly copies: RequiredCopies
+  readonly copies: AckLevel
   readonly done: Acknowledged
 }
 
 interface AckQueue {
   readonly actor: number
-  readonly copies: RequiredCopies
+  readonly copies: AckLevel
   /** Sorted by sequence number, then by arrival. */
   waiting: WaitingChange[]
 }
 
 export class Acknowledgements {
-  readonly #lines = new Map<string, AckQueue>()
+  readonly #queues = new Map<string, AckQueue>()
   #length = 0
 
   get length(): number {
@@ -59,58 +59,58 @@ export class Acknowledgements {
   }
 
   /** Returns a function that stops waiting; `done` is not called after it. */
-  wait(dot: Dot, copies: RequiredCopies, done: Acknowledged): () => void {
+  wait(dot: Dot, copies: AckLevel, done: Acknowledged): () => void {
     const { actor, n } = dot
     const key = `${copies} ${actor}`
-    let line = this.#lines.get(key)
-    if (line === undefined) {
-      line = { actor, copies, waiting: [] }
-      this.#lines.set(key, line)
+    let queue = this.#queues.get(key)
+    if (queue === undefined) {
+      queue = { actor, copies, waiting: [] }
+      this.#queues.set(key, queue)
     }
     const waiting = { actor, n, copies, done }
-    line.waiting.splice(endOf(line.waiting, n), 0, waiting)
+    queue.waiting.splice(upperBound(queue.waiting, n), 0, waiting)
     this.#length++
-    return () => this.#giveUp(key, waiting)
+    return () => this.#cancelWait(key, waiting)
   }
 
-  #giveUp(key: string, waiting: WaitingChange): void {
-    const line = this.#lines.get(key)
-    if (line === undefined) return
-    let i = endOf(line.waiting, waiting.n) - 1
-    while (i >= 0 && line.waiting[i] !== waiting && line.waiting[i]?.n === waiting.n) i--
-    if (line.waiting[i] !== waiting) return
-    line.waiting.splice(i, 1)
+  #cancelWait(key: string, waiting: WaitingChange): void {
+    const queue = this.#queues.get(key)
+    if (queue === undefined) return
+    let i = upperBound(queue.waiting, waiting.n) - 1
+    while (i >= 0 && queue.waiting[i] !== waiting && queue.waiting[i]?.n === waiting.n) i--
+    if (queue.waiting[i] !== waiting) return
+    queue.waiting.splice(i, 1)
     this.#length--
-    if (line.waiting.length === 0) this.#lines.delete(key)
+    if (queue.waiting.length === 0) this.#queues.delete(key)
   }
 
   /** Invokes the callback of every change that has reached its acknowledgement level. */
   settle(view: AckView): void {
     if (this.#length === 0) return
-    const told: Array<() => void> = []
-    for (const [key, line] of this.#lines) {
-      const end = endOf(line.waiting, confirmedUpTo(line, view))
+    const callbacks: Array<() => void> = []
+    for (const [key, queue] of this.#queues) {
+      const end = upperBound(queue.waiting, confirmedUpTo(queue, view))
       if (end === 0) continue
-      const kept: WaitingChange[] = []
-      for (const each of line.waiting.slice(0, end)) {
+      const stillWaiting: WaitingChange[] = []
+      for (const each of queue.waiting.slice(0, end)) {
         // Check each change individually, because a replica may have holes below its highest sequence number.
-        const copies = this.copiesOf(each, view)
-        if (copies === undefined) kept.push(each)
-        else told.push(() => each.done(copies))
+        const copies = this.acknowledgedCount(each, view)
+        if (copies === undefined) stillWaiting.push(each)
+        else callbacks.push(() => each.done(copies))
       }
-      line.waiting = kept.concat(line.waiting.slice(end))
-      this.#length -= end - kept.length
-      if (line.waiting.length === 0) this.#lines.delete(key)
+      queue.waiting = stillWaiting.concat(queue.waiting.slice(end))
+      this.#length -= end - stillWaiting.length
+      if (queue.waiting.length === 0) this.#queues.delete(key)
     }
-    for (const tell of told) tell()
+    for (const callback of callbacks) callback()
   }
 
   /**
    * Returns the number of replicas that have the change, or undefined if its acknowledgement level is not reached yet.
    */
-  copiesOf(waiting: Dot & { readonly copies: RequiredCopies }, view: AckView): number | undefined {
+  acknowledgedCount(waiting: Dot & { readonly copies: AckLevel }, view: AckView): number | undefined {
     const { copies } = waiting
-    const count = countOf(waiting, view)
+    const count = countReplicas(waiting, view)
     const has = (store: string): boolean => view.confirmed(store).covers(waiting.actor, waiting.n)
     if (copies === 'any' || copies === 'up') {
       const isEnough = count >= 1 && (copies === 'any' || liveOf(view).every(has))
@@ -123,7 +123,7 @@ export class Acknowledgements {
 
   /** Discards all waiting changes without invoking their callbacks. */
   clear(): void {
-    this.#lines.clear()
+    this.#queues.clear()
     this.#length = 0
   }
 }
@@ -151,7 +151,7 @@ export function isChangeReplicated(replica: Replica, acks: Acknowledgements, { a
   if (n === 0) return true
   const isLacking = (store: string): boolean =>
     replica.peers.get(store)?.active === true && !replica.confirmed(store).covers(actor, n)
-  if (acks.copiesOf({ actor, n, copies: 'majority' }, ackViewOf(replica)) !== undefined)
+  if (acks.acknowledgedCount({ actor, n, copies: 'majority' }, ackViewOf(replica)) !== undefined)
     return !replica.others.some(isLacking)
   const view = replica.parts.view()
   return replica.list.filter(store => view.isLive(store)).length < view.quorum
@@ -160,17 +160,17 @@ export function isChangeReplicated(replica: Replica, acks: Acknowledgements, { a
 /**
  * Returns true if all changes in `vector` have reached the default acknowledgement level, counting in-memory replicas.
  */
-export function hasCopies(replica: Replica, vector: VersionVector): boolean {
+export function isVectorReplicated(replica: Replica, vector: VersionVector): boolean {
   const { list, parts } = replica
   const view = parts.view()
   const having = list.filter(store => replica.confirmed(store).contains(vector))
-  if (defaultCopies(view.roster().length) === 'majority') return having.length >= view.quorum
+  if (defaultAckLevel(view.roster().length) === 'majority') return having.length >= view.quorum
   return having.length >= 1 && list.every(store => !view.isLive(store) || having.includes(store))
 }
 
 /** Counts the replicas that have the change and qualify for its acknowledgement level. */
-export function countOf(
-  { actor, n, copies }: Dot & { readonly copies: RequiredCopies },
+export function countReplicas(
+  { actor, n, copies }: Dot & { readonly copies: AckLevel },
   view: AckView,
 ): number {
   const counts = (store: string): boolean => copies === 'any' || copies === 'up' || view.isDurable(store)
@@ -193,7 +193,7 @@ function confirmedUpTo({ actor, copies }: AckQueue, view: AckView): number {
 }
 
 /** Returns the index of the first entry whose sequence number exceeds `n`. */
-function endOf(waiting: readonly WaitingChange[], n: number): number {
+function upperBound(waiting: readonly WaitingChange[], n: number): number {
   let [from, to] = [0, waiting.length]
   if (to > 0 && (waiting[to - 1] as WaitingChange).n <= n) return to
   while (from < to) {

@@ -17,13 +17,13 @@ export interface ChangeBatch extends Dot {
   readonly after: readonly Dot[]
   readonly bytes: Uint8Array
   /** True if the next batch must be sent in the same message. Set only on locally written batches. */
-  readonly goesOn?: boolean
+  readonly isSentWithNext?: boolean
 }
 
 /** Enough for a definition with the steps of the largest run (model/task/steps/entries.ts). Released versions take 1 MiB. */
 export const CHANGE_BYTES_MAX = 48 * 1024 * 1024
 /** Size at which a new local batch is started. Batches are sent, confirmed and dropped as a whole. */
-const OWN_BYTES_MAX = 48 * 1024
+const LOCAL_BATCH_BYTES_MAX = 48 * 1024
 /**
  * Local batches share buffers of this size. A larger buffer allows longer batches, but one retained batch keeps all of
  * it alive.
@@ -31,9 +31,9 @@ const OWN_BYTES_MAX = 48 * 1024
 const SHARED_BYTES = 64 * 1024
 const LENGTH_BYTES_MAX = 4
 /** The largest possible batch consists of one maximum-size change. */
-export const BATCH_BYTES_MAX = Math.max(CHANGE_BYTES_MAX, OWN_BYTES_MAX) + LENGTH_BYTES_MAX
+export const BATCH_BYTES_MAX = Math.max(CHANGE_BYTES_MAX, LOCAL_BATCH_BYTES_MAX) + LENGTH_BYTES_MAX
 
-export function lastOf({ n, count }: ChangeBatch): number {
+export function lastSequenceOf({ n, count }: ChangeBatch): number {
   return n + count - 1
 }
 
@@ -71,7 +71,7 @@ export class OpenBatch implements ChangeBatch {
   readonly n: number
   readonly after: readonly Dot[]
   count = 1
-  goesOn = false
+  isSentWithNext = false
   readonly buffer: Uint8Array
   readonly start: number
   end: number
@@ -119,7 +119,10 @@ export class BatchWriter {
     const end = at + bytes.length
     this.#position = end
     const isNext =
-      open !== undefined && open.buffer === buffer && open.end === start && end - open.start <= OWN_BYTES_MAX
+      open !== undefined &&
+      open.buffer === buffer &&
+      open.end === start &&
+      end - open.start <= LOCAL_BATCH_BYTES_MAX
     if (!isNext || after.length > 0 || open.actor !== dot.actor || open.n + open.count !== dot.n)
       return new OpenBatch(dot, after, buffer, start, end)
     open.end = end

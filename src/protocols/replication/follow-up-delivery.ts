@@ -11,7 +11,7 @@
  * would restart and could end differently.
  */
 
-import { hasCopies } from './acknowledgements.ts'
+import { isVectorReplicated } from './acknowledgements.ts'
 import type { DeliverFollowUp, FollowUpDelivered } from './messages.ts'
 import type { Replica } from './range/replica.ts'
 import type { FollowUp, ReplicaHost } from './replica-host.ts'
@@ -30,7 +30,7 @@ export class FollowUpDelivery {
    * For each follow-up ID, the range's version vector when a tick first saw it. This vector covers the run's
    * completion.
    */
-  #found: ReadonlyMap<string, VersionVector> = new Map()
+  #firstSeenVectors: ReadonlyMap<string, VersionVector> = new Map()
   #hold: { readonly except: ReadonlySet<string>; readonly held: Map<string, FollowUp> } | undefined
 
   constructor(
@@ -50,14 +50,14 @@ export class FollowUpDelivery {
     this.#sentAt = now
     const found = new Map<string, VersionVector>()
     for (const replica of replicas) {
-      if (!replica.isOpen || !replica.holds) continue
+      if (!replica.isOpen || !replica.hasData) continue
       for (const followUp of this.#host.followUps.outbox(replica.range)) {
-        const since = this.#found.get(followUp.id) ?? replica.applied
+        const since = this.#firstSeenVectors.get(followUp.id) ?? replica.applied
         found.set(followUp.id, since)
-        if (hasCopies(replica, since)) this.send(followUp, replica)
+        if (isVectorReplicated(replica, since)) this.send(followUp, replica)
       }
     }
-    this.#found = found
+    this.#firstSeenVectors = found
     this.#hasAny = found.size > 0
   }
 

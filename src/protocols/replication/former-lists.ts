@@ -11,7 +11,7 @@
  * After it grows to five, the new W of three would wrongly make one response from that set sufficient.
  */
 
-export interface FormerList {
+export interface FormerReplicaSet {
   readonly members: readonly string[]
   readonly quorum: number
   readonly formerAt: number
@@ -19,34 +19,36 @@ export interface FormerList {
   readonly retiredAt: number
 }
 
-export class FormerLists {
-  static readonly NONE = new FormerLists([])
+export class FormerReplicaSets {
+  static readonly NONE = new FormerReplicaSets([])
 
   /** All sets, including retired ones, sorted by their member IDs. */
-  readonly all: readonly FormerList[]
-  #byKey: ReadonlyMap<string, FormerList> | undefined
+  readonly all: readonly FormerReplicaSet[]
+  #byKey: ReadonlyMap<string, FormerReplicaSet> | undefined
 
-  constructor(all: readonly FormerList[]) {
+  constructor(all: readonly FormerReplicaSet[]) {
     this.all = all
   }
 
   /** The unretired sets, which a new owner must still query. */
-  get open(): readonly FormerList[] {
+  get open(): readonly FormerReplicaSet[] {
     return this.all.length === 0 ? this.all : this.all.filter(isOpen)
   }
 
   /** Returns a copy that includes a replica set that has just been replaced. */
-  add(members: readonly string[], quorum: number, now: number): FormerLists {
+  add(members: readonly string[], quorum: number, now: number): FormerReplicaSets {
     const before = this.all.find(list => keyOf(list.members) === keyOf(members))
     const formerAt = Math.max(now, (before?.formerAt ?? now - 1) + 1)
-    return this.join(new FormerLists([{ members, quorum, formerAt, retiredAt: Number.NEGATIVE_INFINITY }]))
+    return this.join(
+      new FormerReplicaSets([{ members, quorum, formerAt, retiredAt: Number.NEGATIVE_INFINITY }]),
+    )
   }
 
   /** Returns a copy in which the sets that satisfy `canRetire` are retired. */
-  retire(isOver: (list: FormerList) => boolean): FormerLists {
-    if (!this.all.some(list => isOpen(list) && isOver(list))) return this
-    return new FormerLists(
-      this.all.map(list => (isOpen(list) && isOver(list) ? { ...list, retiredAt: list.formerAt } : list)),
+  retire(canRetire: (list: FormerReplicaSet) => boolean): FormerReplicaSets {
+    if (!this.all.some(list => isOpen(list) && canRetire(list))) return this
+    return new FormerReplicaSets(
+      this.all.map(list => (isOpen(list) && canRetire(list) ? { ...list, retiredAt: list.formerAt } : list)),
     )
   }
 
@@ -54,16 +56,16 @@ export class FormerLists {
    * Returns a copy without the retired sets that were replaced before the given time. By then, all members know of the
    * retirement.
    */
-  forget(before: number): FormerLists {
-    const kept = this.all.filter(list => isOpen(list) || list.formerAt >= before)
-    return kept.length === this.all.length ? this : new FormerLists(kept)
+  forget(before: number): FormerReplicaSets {
+    const retained = this.all.filter(list => isOpen(list) || list.formerAt >= before)
+    return retained.length === this.all.length ? this : new FormerReplicaSets(retained)
   }
 
-  join(other: FormerLists): FormerLists {
+  join(other: FormerReplicaSets): FormerReplicaSets {
     if (other.all.length === 0 || other === this) return this
     this.#byKey ??= new Map(this.all.map(list => [keyOf(list.members), list]))
     // Copy lazily, because most merges change nothing.
-    let lists: Map<string, FormerList> | undefined
+    let lists: Map<string, FormerReplicaSet> | undefined
     for (const list of other.all) {
       const key = keyOf(list.members)
       const before = (lists ?? this.#byKey).get(key)
@@ -73,14 +75,14 @@ export class FormerLists {
       lists.set(key, joined)
     }
     if (lists === undefined) return this
-    return new FormerLists([...lists].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, list]) => list))
+    return new FormerReplicaSets([...lists].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, list]) => list))
   }
 
   /** Builds an instance from received sets, which may be unsorted or contain duplicates. */
-  static from(lists: readonly FormerList[]): FormerLists {
+  static from(lists: readonly FormerReplicaSet[]): FormerReplicaSets {
     const keys = lists.map(list => keyOf(list.members))
-    if (keys.every((key, i) => i === 0 || (keys[i - 1] as string) < key)) return new FormerLists(lists)
-    return lists.reduce((all, list) => all.join(new FormerLists([list])), FormerLists.NONE)
+    if (keys.every((key, i) => i === 0 || (keys[i - 1] as string) < key)) return new FormerReplicaSets(lists)
+    return lists.reduce((all, list) => all.join(new FormerReplicaSets([list])), FormerReplicaSets.NONE)
   }
 }
 
@@ -89,18 +91,18 @@ export class LivePeers {
   readonly #self: string
   #list: readonly string[] = []
   #view: LiveView | undefined
-  #found: readonly string[] = []
+  #cached: readonly string[] = []
 
   constructor(self: string) {
     this.#self = self
   }
 
   of(list: readonly string[], view: LiveView): readonly string[] {
-    if (list === this.#list && view === this.#view) return this.#found
+    if (list === this.#list && view === this.#view) return this.#cached
     this.#list = list
     this.#view = view
-    this.#found = list.filter(store => store !== this.#self && view.isLive(store))
-    return this.#found
+    this.#cached = list.filter(store => store !== this.#self && view.isLive(store))
+    return this.#cached
   }
 }
 
@@ -113,11 +115,11 @@ export function sameMembers(a: readonly string[], b: readonly string[]): boolean
   return a.length === b.length && a.every(store => b.includes(store))
 }
 
-function isOpen(list: FormerList): boolean {
+function isOpen(list: FormerReplicaSet): boolean {
   return list.retiredAt < list.formerAt
 }
 
-function joinOf(a: FormerList, b: FormerList): FormerList {
+function joinOf(a: FormerReplicaSet, b: FormerReplicaSet): FormerReplicaSet {
   const formerAt = Math.max(a.formerAt, b.formerAt)
   const retiredAt = Math.max(a.retiredAt, b.retiredAt)
   // The lower W is the safe choice, because it requires responses from more members.

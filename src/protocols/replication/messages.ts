@@ -32,7 +32,7 @@ import { BATCH_BYTES_MAX, CHANGE_BYTES_MAX, type ChangeBatch, checkBatch } from 
 import {
   type ActorNames,
   lists,
-  naming,
+  perActorTable,
   readDot,
   readDots,
   store,
@@ -60,12 +60,12 @@ const STATE = { ready: 1, active: 2, durable: [MEMORY_ONLY, false, true] } as co
 const ALL_BUCKETS: Layout<number> = { write: () => undefined, read: () => BUCKETS }
 
 /** A message's position in this union is its wire tag, so the order is fixed for a frame version. */
-const layoutOf = naming((vector, names) =>
+const layoutOf = perActorTable((vector, names) =>
   union('type', {
     /** Changes in causal order. */
-    append: appendOf(names),
+    append: appendLayout(names),
     /** Confirms received changes with the version vector that the sender has synced. */
-    have: haveOf(vector),
+    have: haveLayout(vector),
     /**
      * The sender's synced version vector and state. The receiver sends the changes that the sender lacks, and requests
      * those that it lacks itself. `ask` requests an `answer` with the same number, and `tell` is unsolicited.
@@ -153,10 +153,10 @@ export type Tail = Message<'tail'>
 export type Digest = Message<'digest'>
 export type SyncSummary = Message<'sync-summary'>
 export type CopyOffer = Message<'copy-offer'>
-export type CopyWant = Message<'copy-want'>
+export type CopyRequest = Message<'copy-want'>
 export type CopyChunk = Message<'copy-chunk'>
 export type CopyEnd = Message<'copy-end'>
-export type Tree = Message<'tree'>
+export type BucketHashes = Message<'tree'>
 export type DeliverFollowUp = Message<'relay'>
 export type FollowUpDelivered = Message<'relayed'>
 
@@ -171,7 +171,7 @@ export function readMessage(reader: ByteReader, names: ActorNames): ReplicationM
 
 // --- Every commit sends these messages, so their codecs are hand-written for speed.
 
-function appendOf(names: ActorNames): Layout<{ range: number; batches: readonly ChangeBatch[] }> {
+function appendLayout(names: ActorNames): Layout<{ range: number; batches: readonly ChangeBatch[] }> {
   return {
     write(out, { range, batches }) {
       out.varuint(range)
@@ -203,7 +203,7 @@ function readBatches(reader: ByteReader, names: ActorNames): ChangeBatch[] {
 }
 
 /** Layout of the `have` message. `durable` is true if the sender has persistent storage. */
-function haveOf(
+function haveLayout(
   vector: Layout<VersionVector>,
 ): Layout<{ range: number; durable: boolean; vector: VersionVector }> {
   const state = upTo(MEMORY_ONLY, u8)

@@ -8,13 +8,13 @@ import { invariant } from '../../errors.ts'
 import { wholeSecondWithin } from '../../lib/earliest-timer.ts'
 import { RecentMap } from '../../lib/fast-maps.ts'
 import type { Dot } from '../../model/task/versions.ts'
-import { type Acknowledged, isChangeReplicated, type RequiredCopies } from './acknowledgements.ts'
+import { type AckLevel, type Acknowledged, isChangeReplicated } from './acknowledgements.ts'
 import { BatchWriter } from './change-batch.ts'
 import { FollowUpDelivery } from './follow-up-delivery.ts'
 import type { ReplicationMessage } from './messages.ts'
 import type { ReplicationOptions } from './options.ts'
 import { RangeReplica } from './range/range-replica.ts'
-import type { Parts, Replica } from './range/replica.ts'
+import type { Replica, ReplicaParts } from './range/replica.ts'
 import type { FollowUp, RangeState, ReplicaHost, ReplicationView } from './replica-host.ts'
 import { SyncSummaries } from './sync-summary.ts'
 import { TickSchedule } from './tick-schedule.ts'
@@ -39,7 +39,7 @@ const LATE_TICK_MS = 200
 export class Replication {
   readonly #host: ReplicaHost
   readonly #start: ReplicationStart
-  readonly #parts: Parts
+  readonly #parts: ReplicaParts
   readonly #replicas = new RecentMap<number, RangeReplica>()
   readonly #touched = new Set<Replica>()
   /**
@@ -49,21 +49,21 @@ export class Replication {
   readonly #schedule = new TickSchedule<Replica>()
   readonly #followUpDelivery: FollowUpDelivery
   #view: ReplicationView | undefined
-  #number: number
+  #lastNumber: number
   #isLeaving = false
   /** True while this node avoids ownership because its clock is wrong. */
-  #isAside = false
+  #hasClockSkew = false
   readonly #syncSummaries: SyncSummaries
   #overdueCheckAt = Number.NEGATIVE_INFINITY
   #nextTickAt: number
   /** Total pause time, measured as the ticks' lateness beyond LATE_TICK_MS. */
   #lateMs = 0
-  #wokeAt = Number.NEGATIVE_INFINITY
+  #resumedAt = Number.NEGATIVE_INFINITY
 
   constructor(host: ReplicaHost, options: ReplicationOptions, start: ReplicationStart) {
     this.#host = host
     this.#start = start
-    this.#number = start.firstNumber
+    this.#lastNumber = start.firstNumber
     this.#nextTickAt = host.clock.monotonic()
     this.#parts = {
       self: start.self,
@@ -73,13 +73,13 @@ export class Replication {
       batches: new BatchWriter(),
       startedAt: host.clock.monotonic(),
       awakeMs: () => Math.min(host.clock.monotonic(), this.#nextTickAt + LATE_TICK_MS) - this.#lateMs,
-      wokeAt: () => this.#wokeAt,
-      isLeaving: () => this.#isLeaving || this.#isAside,
+      resumedAt: () => this.#resumedAt,
+      isLeaving: () => this.#isLeaving || this.#hasClockSkew,
       view: () => {
         invariant(this.#view !== undefined, 'a view comes before everything else')
         return this.#view
       },
-      nextNumber: () => ++this.#number,
+      nextNumber: () => ++this.#lastNumber,
       touch: replica => {
         if (replica === this.#lastTouched) return
         this.#lastTouched = replica
@@ -110,7 +110,7 @@ export class Replication {
   /** Iterates over the state of each persisted range. A state keeps its object identity until it changes. */
   *states(): Generator<[number, RangeState]> {
     for (const [range, replica] of this.#replicas) {
-      const state = replica.saved.now()
+      const state = replica.saved.current()
       if (state !== undefined) yield [range, state]
     }
   }
@@ -142,7 +142,7 @@ export class Replication {
         const isListed = view.list(range).includes(self)
         const isHeld = isFirst && (states.has(range) || withRecords.has(range))
         if (!isListed && !isHeld) continue
-        replica = this.#make(range, isFirst, before)
+        replica = this.#createReplica(range, isFirst, before)
         if (isFirst && isFounder && !states.has(range)) {
           replica.ready = true
           replica.knowsAllLists = true
@@ -156,7 +156,7 @@ export class Replication {
    * Creates a replica. The replica set of the previous view (`before`) is recorded, because it may have acknowledged
    * changes that this member lacks.
    */
-  #make(range: number, fromDisk: boolean, before: ReplicationView | undefined): RangeReplica {
+  #createReplica(range: number, fromDisk: boolean, before: ReplicationView | undefined): RangeReplica {
     const { states, withRecords } = this.#start
     const state = fromDisk ? states.get(range) : undefined
     const replica = new RangeReplica(this.#parts, range, state, fromDisk && withRecords.has(range))
@@ -178,7 +178,7 @@ export class Replication {
     if (replica === undefined) {
       // Create the replica on demand. Changes and copies are accepted from any member, and queries need a response even
       // if nothing is stored.
-      replica = this.#make(range, false, this.#view)
+      replica = this.#createReplica(range, false, this.#view)
       replica.viewChanged(this.#host.clock.monotonic())
     }
     replica.receive(from, message, this.#host.clock.monotonic())
@@ -197,7 +197,7 @@ export class Replication {
   deliverFollowUps(followUps: readonly FollowUp[]): void {
     for (const each of followUps) {
       const source = this.#replicas.get(each.source)
-      if (source?.isOpen === true && source.holds) this.#followUpDelivery.send(each, source)
+      if (source?.isOpen === true && source.hasData) this.#followUpDelivery.send(each, source)
     }
   }
 
@@ -205,7 +205,7 @@ export class Replication {
    * Calls `done` once, when the change reaches the given acknowledgement level. Returns a function that cancels the
    * wait.
    */
-  acknowledge(range: number, dot: Dot, copies: RequiredCopies, done: Acknowledged): () => void {
+  acknowledge(range: number, dot: Dot, copies: AckLevel, done: Acknowledged): () => void {
     // The range may have been deleted here since the caller first waited. No confirmation will arrive in that case.
     return this.#replicas.get(range)?.acknowledge(dot, copies, done) ?? (() => undefined)
   }
@@ -220,7 +220,7 @@ export class Replication {
   /** True if all of this process's writes are replicated as far as live members allow, so it may exit. */
   get isReplicated(): boolean {
     return [...this.#replicas.values()].every(replica => {
-      if (!replica.takesEnds) return true
+      if (!replica.acceptsOutcomes) return true
       return isChangeReplicated(replica, replica.acks, { actor: replica.actor, n: replica.nextN - 1 })
     })
   }
@@ -249,20 +249,20 @@ export class Replication {
    * Sets whether this node's clock is wrong. While it is, the member hands over its ranges and is skipped as an owner,
    * like a leaving member. It keeps ranges that have no other ready replica.
    */
-  stepDown(isAside: boolean): void {
-    if (this.#isAside === isAside) return
-    this.#isAside = isAside
+  stepDown(hasClockSkew: boolean): void {
+    if (this.#hasClockSkew === hasClockSkew) return
+    this.#hasClockSkew = hasClockSkew
     const now = this.#host.clock.monotonic()
     for (const replica of this.#replicas.values()) {
-      if (!isAside && !this.#isLeaving) replica.handedOver = false
+      if (!hasClockSkew && !this.#isLeaving) replica.handedOver = false
       if (replica.role === 'replica') replica.digestExchange.sendDigests()
-      if (replica.role !== 'owner') replica.settle(now)
+      if (replica.role !== 'owner') replica.updateRole(now)
     }
-    this.#giveAway(now)
+    this.#handOverIfSkewed(now)
   }
 
-  #giveAway(now: number): void {
-    if (!this.#isAside) return
+  #handOverIfSkewed(now: number): void {
+    if (!this.#hasClockSkew) return
     for (const replica of this.#replicas.values())
       if (replica.role === 'owner' && !replica.handover.isSealed && replica.handover.begin(now))
         this.#parts.touch(replica)
@@ -285,13 +285,13 @@ export class Replication {
    * Call this before handling any event. After a long suspension, other members may own this member's ranges, so it
    * must query them before starting runs or accepting calls.
    */
-  noticeSleep(): void {
+  detectSuspension(): void {
     const now = this.#host.clock.monotonic()
     const lateMs = now - this.#nextTickAt - LATE_TICK_MS
     if (lateMs < this.#parts.options.asleepMs) return
     this.#lateMs += lateMs
     this.#nextTickAt = now
-    this.#wokeAt = now
+    this.#resumedAt = now
     this.revalidateOwnership()
   }
 
@@ -299,22 +299,22 @@ export class Replication {
   tick(): void {
     const now = this.#host.clock.monotonic()
     const { tickMs, overdueMs } = this.#parts.options
-    this.noticeSleep()
+    this.detectSuspension()
     this.#lateMs += Math.max(0, now - this.#nextTickAt - LATE_TICK_MS)
     this.#nextTickAt = now + tickMs
     if (this.#view === undefined) return
     this.#schedule.tick(now, replica => {
       const nextAt = replica.tick(now)
       this.#lastTouched = undefined
-      this.#forget(replica)
+      this.#removeIfUnused(replica)
       return nextAt
     })
     if (now >= this.#overdueCheckAt) {
       this.#overdueCheckAt = wholeSecondWithin(overdueMs / 2, now)
       for (const replica of this.#replicas.values())
-        if (replica.role === 'replica' && replica.holds) replica.outgoing.askAboutOverdue()
+        if (replica.role === 'replica' && replica.hasData) replica.outgoing.askAboutOverdue()
     }
-    this.#giveAway(now)
+    this.#handOverIfSkewed(now)
     this.#followUpDelivery.tick(this.#replicas.values(), now)
     this.#syncSummaries.tick(now)
     this.flush()
@@ -333,8 +333,8 @@ export class Replication {
   }
 
   /** Removes the replica if it has no stored data and no work in progress. */
-  #forget(replica: Replica): void {
-    if (replica.role !== 'none' || replica.holds || replica.isReceiving) return
+  #removeIfUnused(replica: Replica): void {
+    if (replica.role !== 'none' || replica.hasData || replica.isReceiving) return
     if (this.#replicas.get(replica.range) === replica) this.#replicas.delete(replica.range)
     this.#schedule.delete(replica)
   }

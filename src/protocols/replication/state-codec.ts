@@ -28,7 +28,7 @@ import {
   type ValueOf,
 } from '../../lib/layout.ts'
 import { type ActorCodec, type Dot, START_ID_BYTES } from '../../model/task/versions.ts'
-import { FormerLists } from './former-lists.ts'
+import { FormerReplicaSets } from './former-lists.ts'
 import { VersionVector } from './version-vector.ts'
 
 export interface ActorNames {
@@ -93,21 +93,21 @@ function readVector(reader: ByteReader, names: ActorNames): VersionVector {
  * Interns decoded member lists. Every `tail` message repeats the same few lists, and former-lists.ts caches their keys
  * by array identity.
  */
-const READ = new Map<string, readonly string[]>()
-const READ_MAX = 2000
+const INTERNED_LISTS = new Map<string, readonly string[]>()
+const INTERNED_LISTS_MAX = 2000
 
 function readStores(reader: ByteReader): readonly string[] {
   const count = readCount(reader, MEMBERS_MAX, STORE_BYTES)
   const bytes = reader.bytes(count * STORE_BYTES)
   const key = toLatin1(bytes)
-  const known = READ.get(key)
+  const known = INTERNED_LISTS.get(key)
   if (known !== undefined) return known
   const stores = Array.from({ length: count }, (_, i) =>
     hexOf(bytes.subarray(i * STORE_BYTES, (i + 1) * STORE_BYTES)),
   )
   if (new Set(stores).size < count) throw new CorruptBytes('a store is in a list twice')
-  if (READ.size === READ_MAX) READ.clear()
-  READ.set(key, stores)
+  if (INTERNED_LISTS.size === INTERNED_LISTS_MAX) INTERNED_LISTS.clear()
+  INTERNED_LISTS.set(key, stores)
   return stores
 }
 
@@ -126,28 +126,28 @@ const formerList = checked(
 )
 export const lists = mapped(
   list(formerList, LISTS_MAX),
-  all => FormerLists.from(all),
+  all => FormerReplicaSets.from(all),
   ({ all }) => all,
 )
 
 /** Memoizes a layout that encodes actors, creating one instance per actor table. */
-export function naming<T>(
+export function perActorTable<T>(
   make: (vector: Layout<VersionVector>, names: ActorNames) => Layout<T>,
 ): (names: ActorNames) => Layout<T> {
-  const made = new WeakMap<ActorNames, Layout<T>>()
+  const layouts = new WeakMap<ActorNames, Layout<T>>()
   return names => {
-    const known = made.get(names)
+    const known = layouts.get(names)
     if (known !== undefined) return known
     const layout = make(
       { write: (out, vector) => writeVector(out, vector, names), read: reader => readVector(reader, names) },
       names,
     )
-    made.set(names, layout)
+    layouts.set(names, layout)
     return layout
   }
 }
 
-const stateOf = naming(vector =>
+const stateOf = perActorTable(vector =>
   struct(constant('state format', STATE_FORMAT), {
     /** True if this member has caught up since it entered the replica set, or has been in it since bootstrap. */
     ready: bool,

@@ -7,7 +7,7 @@
 
 import type { SyncSummary } from './messages.ts'
 import type { RangeReplica } from './range/range-replica.ts'
-import type { Parts } from './range/replica.ts'
+import type { ReplicaParts } from './range/replica.ts'
 
 /** The count and checksum of the ranges that this member considers in sync with one peer. */
 interface Sum {
@@ -16,13 +16,13 @@ interface Sum {
 }
 
 export class SyncSummaries {
-  readonly #parts: Parts
+  readonly #parts: ReplicaParts
   readonly #replicas: () => Iterable<RangeReplica>
   /** Members whose last summary did not match. */
   readonly #differing = new Set<string>()
   nextAt = Number.NEGATIVE_INFINITY
 
-  constructor(parts: Parts, replicas: () => Iterable<RangeReplica>) {
+  constructor(parts: ReplicaParts, replicas: () => Iterable<RangeReplica>) {
     this.#parts = parts
     this.#replicas = replicas
   }
@@ -32,10 +32,10 @@ export class SyncSummaries {
     this.nextAt = now + this.#parts.options.digestIdleMs
     const sums = new Map<string, Sum>()
     for (const replica of this.#replicas()) {
-      for (const store of this.#others(replica)) {
+      for (const store of this.#peersInSync(replica)) {
         const known = sums.get(store)
         const { digestExchange, range } = replica
-        const number = pairOf(range, digestExchange.stateNumber(), digestExchange.peerStateNumber(store))
+        const number = hashStates(range, digestExchange.stateNumber(), digestExchange.peerStateNumber(store))
         if (known === undefined) sums.set(store, { count: 1, sum: number })
         else add(known, number)
       }
@@ -48,10 +48,10 @@ export class SyncSummaries {
     const own = { count: 0, sum: 0 }
     const shared: RangeReplica[] = []
     for (const replica of this.#replicas()) {
-      if (!this.#others(replica).includes(from)) continue
+      if (!this.#peersInSync(replica).includes(from)) continue
       const { digestExchange, range } = replica
       shared.push(replica)
-      add(own, pairOf(range, digestExchange.peerStateNumber(from), digestExchange.stateNumber()))
+      add(own, hashStates(range, digestExchange.peerStateNumber(from), digestExchange.stateNumber()))
     }
     const isSame = own.count === count && own.sum === sum
     if (isSame) this.#differing.delete(from)
@@ -60,7 +60,7 @@ export class SyncSummaries {
   }
 
   /** Returns the range's other live replicas that are in sync. */
-  #others({ others, role, digestExchange }: RangeReplica): readonly string[] {
+  #peersInSync({ others, role, digestExchange }: RangeReplica): readonly string[] {
     if (role === 'none' || role === 'outside' || role === 'deleting') return []
     return others.filter(store => digestExchange.isInSync(store))
   }
@@ -72,9 +72,9 @@ function add(to: Sum, number: number): void {
 }
 
 /** Hashes a range number and both members' state numbers into one number. */
-function pairOf(range: number, speaker: number, hearer: number): number {
-  let mixed = Math.imul((range + 1) ^ speaker, 0x9e3779b1)
-  mixed = Math.imul(mixed ^ (mixed >>> 15) ^ hearer, 0x85ebca6b)
+function hashStates(range: number, senderState: number, receiverState: number): number {
+  let mixed = Math.imul((range + 1) ^ senderState, 0x9e3779b1)
+  mixed = Math.imul(mixed ^ (mixed >>> 15) ^ receiverState, 0x85ebca6b)
   mixed = Math.imul(mixed ^ (mixed >>> 13), 0xc2b2ae35)
   return (mixed ^ (mixed >>> 16)) >>> 0
 }

@@ -3,13 +3,13 @@
  * replicas cost nothing. A replica whose deadline has moved may get a spurious visit.
  */
 
-const GRAIN_MS = 100
+const SLOT_MS = 100
 const STEPS_MAX = 1000
 
 export class TickSchedule<T> {
   readonly #awake = new Set<T>()
   readonly #later = new Map<number, Set<T>>()
-  #passed = Number.NaN
+  #lastSlot = Number.NaN
   /** The earliest slot in `#later`. */
   #first = Number.POSITIVE_INFINITY
 
@@ -25,22 +25,22 @@ export class TickSchedule<T> {
 
   /** When `tick` is next due, or -Infinity if it is due immediately. That tick may find no work. */
   get nextAt(): number {
-    return this.#awake.size > 0 ? Number.NEGATIVE_INFINITY : this.#first * GRAIN_MS
+    return this.#awake.size > 0 ? Number.NEGATIVE_INFINITY : this.#first * SLOT_MS
   }
 
   /** Calls `visit` for each due item. `visit` returns the time of the item's next visit. */
-  tick(now: number, look: (each: T) => number): void {
-    this.#wakeUntil(Math.floor(now / GRAIN_MS))
+  tick(now: number, visit: (each: T) => number): void {
+    this.#wakeUntil(Math.floor(now / SLOT_MS))
     for (const each of this.#awake) {
-      const at = look(each)
-      if (at > now) this.#putOff(each, at)
+      const at = visit(each)
+      if (at > now) this.#scheduleAt(each, at)
     }
   }
 
-  #putOff(each: T, at: number): void {
+  #scheduleAt(each: T, at: number): void {
     this.#awake.delete(each)
     if (at === Number.POSITIVE_INFINITY) return
-    const slot = Math.ceil(at / GRAIN_MS)
+    const slot = Math.ceil(at / SLOT_MS)
     this.#first = Math.min(this.#first, slot)
     const others = this.#later.get(slot)
     if (others === undefined) this.#later.set(slot, new Set([each]))
@@ -55,8 +55,8 @@ export class TickSchedule<T> {
   }
 
   #wakeSlots(slot: number): void {
-    const count = slot - this.#passed
-    this.#passed = slot
+    const count = slot - this.#lastSlot
+    this.#lastSlot = slot
     // After a long pause, scan the occupied slots instead of stepping through many empty ones.
     if (!(count <= STEPS_MAX)) {
       for (const each of [...this.#later.keys()]) if (each <= slot) this.#wakeAll(each)

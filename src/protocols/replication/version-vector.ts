@@ -62,7 +62,7 @@ export class VersionVector {
   }
 
   /** Returns the actor's highest sequence number before its first hole. */
-  cleanOf(actor: number): number {
+  contiguousOf(actor: number): number {
     let n = this.of(actor)
     for (const hole of this.holes) if (hole.actor === actor && hole.n <= n) n = hole.n - 1
     return n
@@ -74,7 +74,7 @@ export class VersionVector {
 
   /** True if all changes up to these dots are applied, without a hole. */
   coversAll(dots: readonly Dot[]): boolean {
-    return dots.every(({ actor, n }) => this.cleanOf(actor) >= n)
+    return dots.every(({ actor, n }) => this.contiguousOf(actor) >= n)
   }
 
   /** True if this version vector covers everything that the other covers. */
@@ -121,7 +121,7 @@ export class VersionVector {
    * Returns a vector that also covers this one change, filling its hole if it was one. Missing predecessors become
    * holes.
    */
-  withAlone(actor: number, n: number): VersionVector {
+  withSingleChange(actor: number, n: number): VersionVector {
     if (this.of(actor) >= n) {
       const holes = this.holes.filter(hole => hole.actor !== actor || hole.n !== n)
       return new VersionVector(this.actors, this.ns, holes, this.life)
@@ -131,12 +131,12 @@ export class VersionVector {
     return vector.advance(actor, n)
   }
 
-  withLife(life: number): VersionVector {
+  withGeneration(life: number): VersionVector {
     return life <= this.life ? this : new VersionVector(this.actors, this.ns, this.holes, life)
   }
 
   /** Returns the intersection of the two vectors, preserving the holes of both. */
-  within(other: VersionVector): VersionVector {
+  intersect(other: VersionVector): VersionVector {
     if (other.contains(this)) return this
     const dots = [...this.dots()].map(({ actor, n }) => ({ actor, n: Math.min(n, other.of(actor)) }))
     const common = VersionVector.from(
@@ -150,8 +150,8 @@ export class VersionVector {
   /** Returns the union of the two vectors. */
   join(other: VersionVector): VersionVector {
     const life = Math.max(this.life, other.life)
-    if (this.contains(other)) return this.withLife(life)
-    if (other.contains(this)) return other.withLife(life)
+    if (this.contains(other)) return this.withGeneration(life)
+    if (other.contains(this)) return other.withGeneration(life)
     const ns = new Map<number, number>()
     for (const { actor, n } of [...this.dots(), ...other.dots()])
       ns.set(actor, Math.max(n, ns.get(actor) ?? 0))
@@ -176,8 +176,8 @@ export class VersionVector {
     const actors: number[] = []
     const ns: number[] = []
     for (const actor of first.actors) {
-      let n = first.cleanOf(actor)
-      for (const each of rest) n = Math.min(n, each.cleanOf(actor))
+      let n = first.contiguousOf(actor)
+      for (const each of rest) n = Math.min(n, each.contiguousOf(actor))
       if (n === 0) continue
       actors.push(actor)
       ns.push(n)
@@ -196,9 +196,9 @@ export class VersionVector {
    * because a replica with the same hole could not satisfy it. A replica that lacks the change receives a range copy
    * instead.
    */
-  *cleanDots(): Generator<Dot> {
+  *contiguousDots(): Generator<Dot> {
     for (const actor of this.actors) {
-      const n = this.cleanOf(actor)
+      const n = this.contiguousOf(actor)
       if (n > 0) yield { actor, n }
     }
   }

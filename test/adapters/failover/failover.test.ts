@@ -1,12 +1,12 @@
 /** Tests which slots are taken over, and by which node. See test/node/failover.long.test.ts for real processes. */
 
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
-import { Failover, isLeft, rankOf } from '../../../src/adapters/failover/failover.ts'
+import { Failover, isSlotAbandoned, rankOf } from '../../../src/adapters/failover/failover.ts'
 import type { HeldSlot, KnownSlot } from '../../../src/adapters/stores/databases/slots.ts'
-import { type Holder, thisProcess } from '../../../src/adapters/system/process-identity.ts'
+import { type SlotHolder, thisProcess } from '../../../src/adapters/system/process-identity.ts'
 import type { MemberView } from '../../../src/protocols/membership/view.ts'
 
-const ELSEWHERE: Holder = { ...thisProcess(), machine: 'another machine' }
+const ELSEWHERE: SlotHolder = { ...thisProcess(), machine: 'another machine' }
 
 function held(changes: Partial<HeldSlot> = {}): HeldSlot {
   const known = { slot: 1, epoch: '1', token: 'a', until: '', addresses: ['10.0.0.1:7400'] }
@@ -18,40 +18,40 @@ const LIVE = { ...STEADY, isAway: false }
 
 test('a slot is abandoned if it was released or its local process has exited', () => {
   const unsure = { isSteady: false, isAway: false, wasHeard: false }
-  expect(isLeft(undefined, unsure)).toBe(true)
-  expect(isLeft(held(), STEADY)).toBe(false)
-  expect(isLeft(held({ holder: thisProcess() }), STEADY)).toBe(false)
-  expect(isLeft(held({ holder: { ...thisProcess(), pid: 2 ** 30 } }), unsure)).toBe(true)
-  expect(isLeft(held({ holder: { ...thisProcess(), start: 'of another' }, silentMs: 2000 }), unsure)).toBe(
-    true,
-  )
+  expect(isSlotAbandoned(undefined, unsure)).toBe(true)
+  expect(isSlotAbandoned(held(), STEADY)).toBe(false)
+  expect(isSlotAbandoned(held({ holder: thisProcess() }), STEADY)).toBe(false)
+  expect(isSlotAbandoned(held({ holder: { ...thisProcess(), pid: 2 ** 30 } }), unsure)).toBe(true)
+  expect(
+    isSlotAbandoned(held({ holder: { ...thisProcess(), start: 'of another' }, silentMs: 2000 }), unsure),
+  ).toBe(true)
 })
 
 test("a remote slot is abandoned if its lease renewals stop while this node's renewals succeed", () => {
-  expect(isLeft(held({ silentMs: 2000 }), STEADY)).toBe(true)
-  expect(isLeft(held({ isOver: true, silentMs: 6000 }), STEADY)).toBe(true)
+  expect(isSlotAbandoned(held({ silentMs: 2000 }), STEADY)).toBe(true)
+  expect(isSlotAbandoned(held({ isOver: true, silentMs: 6000 }), STEADY)).toBe(true)
   // The database was unreachable until just now, so no node could renew its lease.
-  expect(isLeft(held({ isOver: true, silentMs: 6000 }), { ...STEADY, isSteady: false })).toBe(false)
+  expect(isSlotAbandoned(held({ isOver: true, silentMs: 6000 }), { ...STEADY, isSteady: false })).toBe(false)
 })
 
 test('a node that is reachable by TCP keeps its slot while it cannot reach the database', () => {
-  expect(isLeft(held({ isOver: true, silentMs: 60_000 }), LIVE)).toBe(false)
+  expect(isSlotAbandoned(held({ isOver: true, silentMs: 60_000 }), LIVE)).toBe(false)
 })
 
 test('a node that communicates through the database keeps its slot until its lease expires', () => {
   const addresses = ['database:1']
-  expect(isLeft(held({ addresses, silentMs: 4000 }), STEADY)).toBe(false)
-  expect(isLeft(held({ addresses, silentMs: 6000, isOver: true }), LIVE)).toBe(true)
+  expect(isSlotAbandoned(held({ addresses, silentMs: 4000 }), STEADY)).toBe(false)
+  expect(isSlotAbandoned(held({ addresses, silentMs: 6000, isOver: true }), LIVE)).toBe(true)
 })
 
 test('a starting node without an address keeps its slot until its lease expires', () => {
-  expect(isLeft(held({ addresses: [], silentMs: 2000 }), STEADY)).toBe(false)
-  expect(isLeft(held({ addresses: [], silentMs: 6000, isOver: true }), STEADY)).toBe(true)
+  expect(isSlotAbandoned(held({ addresses: [], silentMs: 2000 }), STEADY)).toBe(false)
+  expect(isSlotAbandoned(held({ addresses: [], silentMs: 6000, isOver: true }), STEADY)).toBe(true)
 })
 
 test('takeover candidates are ranked by fewest slots, then by lowest slot number', () => {
-  const by = (machine: string): Holder => ({ ...ELSEWHERE, machine })
-  const slots = (...holders: Array<Holder | undefined>): KnownSlot[] =>
+  const by = (machine: string): SlotHolder => ({ ...ELSEWHERE, machine })
+  const slots = (...holders: Array<SlotHolder | undefined>): KnownSlot[] =>
     holders.map((holder, i) => ({
       ...{ slot: i + 1, epoch: '1', store: `${i}` },
       held: holder && held({ slot: i + 1, holder }),

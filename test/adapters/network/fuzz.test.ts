@@ -12,9 +12,9 @@ import {
 import {
   creditFrame,
   emptyFrame,
-  FRAME_HEAD_BYTES,
+  FRAME_HEADER_BYTES,
   FrameDecoder,
-  writeHead,
+  writeFrameHeader,
 } from '../../../src/adapters/network/frames.ts'
 import { readToken, writeToken } from '../../../src/adapters/network/join-token.ts'
 import { isCarillonError } from '../../../src/errors.ts'
@@ -46,9 +46,9 @@ function decode(parts: readonly Uint8Array[]): {
 }
 
 function dataFrame(body: Uint8Array): Uint8Array {
-  const frame = new Uint8Array(FRAME_HEAD_BYTES + body.length)
-  writeHead(frame, 0, 'data', body.length)
-  frame.set(body, FRAME_HEAD_BYTES)
+  const frame = new Uint8Array(FRAME_HEADER_BYTES + body.length)
+  writeFrameHeader(frame, 0, 'data', body.length)
+  frame.set(body, FRAME_HEADER_BYTES)
   return frame
 }
 
@@ -95,8 +95,8 @@ describe('frames', () => {
   test('above the size limit are rejected from the header alone', () => {
     fc.assert(
       fc.property(fc.integer({ min: BYTES_MAX + 1, max: 2 ** 32 - 1 }), length => {
-        const head = new Uint8Array(FRAME_HEAD_BYTES)
-        writeHead(head, 0, 'data', length)
+        const head = new Uint8Array(FRAME_HEADER_BYTES)
+        writeFrameHeader(head, 0, 'data', length)
         expect(decode([head])).toEqual({ told: [], isBroken: true })
       }),
     )
@@ -104,13 +104,18 @@ describe('frames', () => {
 
   test('with a corrupt header byte never decode as the original frame', () => {
     fc.assert(
-      fc.property(body, fc.nat(FRAME_HEAD_BYTES - 1), fc.integer({ min: 1, max: 255 }), (bytes, at, flip) => {
-        const stream = dataFrame(bytes)
-        stream[at] = (stream[at] as number) ^ flip
-        const { told, isBroken } = decode([stream])
-        const isWhole = told.some(each => each === `data ${Buffer.from(bytes).toString('hex')}`)
-        expect(isBroken || !isWhole).toBe(true)
-      }),
+      fc.property(
+        body,
+        fc.nat(FRAME_HEADER_BYTES - 1),
+        fc.integer({ min: 1, max: 255 }),
+        (bytes, at, flip) => {
+          const stream = dataFrame(bytes)
+          stream[at] = (stream[at] as number) ^ flip
+          const { told, isBroken } = decode([stream])
+          const isWhole = told.some(each => each === `data ${Buffer.from(bytes).toString('hex')}`)
+          expect(isBroken || !isWhole).toBe(true)
+        },
+      ),
     )
   })
 })

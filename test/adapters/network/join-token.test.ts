@@ -10,11 +10,11 @@ import {
 } from '../../../src/adapters/network/admission.ts'
 import { type JoinToken, tokenKey, UsedTokens } from '../../../src/adapters/network/join-token.ts'
 import type { ByteStream } from '../../../src/adapters/network/libp2p.ts'
-import { meshKeys } from '../../../src/adapters/network/mesh-secret.ts'
+import { deriveMeshKeys } from '../../../src/adapters/network/mesh-secret.ts'
 
 const NOW = 1_000_000
 const random = new SeededRandom(1)
-const keys = await meshKeys({ name: 'mail', secrets: ['a secret of the whole mesh'] })
+const keys = await deriveMeshKeys({ name: 'mail', secrets: ['a secret of the whole mesh'] })
 const claim = { id: random.bytes(16), expiresAt: NOW + 1000 }
 const token: JoinToken = {
   ...{ ...claim, mesh: 'mail', issuer: 'issuer', addresses: [] },

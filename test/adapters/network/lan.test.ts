@@ -42,7 +42,7 @@ class Link {
           stop: async () => void this.#all.delete(host),
         }),
       },
-      { name, tell: line => this.lines.push(line) },
+      { name, warn: line => this.lines.push(line) },
     )
     lan.start(listensAt ?? undefined)
     return lan

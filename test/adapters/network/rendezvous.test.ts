@@ -1,10 +1,10 @@
 import { createServer, type Server } from 'node:net'
 import { afterEach, describe, expect, test } from 'vitest'
 import { localEndpoint } from '../../../src/adapters/network/addresses.ts'
-import type { Dialled } from '../../../src/adapters/network/dialler.ts'
+import type { DialResult } from '../../../src/adapters/network/dialler.ts'
 import type { Libp2pNetwork } from '../../../src/adapters/network/libp2p-network.ts'
 import type { Libp2pNetworkOptions } from '../../../src/adapters/network/options.ts'
-import type { ConnectionRefusal } from '../../../src/adapters/network/refusals.ts'
+import type { ConnectionRejection } from '../../../src/adapters/network/refusals.ts'
 import { Rendezvous } from '../../../src/adapters/network/rendezvous.ts'
 import { freePort } from '../../support/free-port.ts'
 import { checkLatencyInSoak } from '../../support/latency.ts'
@@ -25,12 +25,12 @@ function rendezvous(listenFails?: string) {
         listened.push(endpoint)
         if (listenFails !== undefined) throw new Error(`listen ${listenFails}: 127.0.0.1:7500`)
       },
-      tell: line => lines.push(line),
+      warn: line => lines.push(line),
     },
   )
-  const dialled = async (...hows: Dialled[]): Promise<Dialled | undefined> => {
-    let last: Dialled | undefined
-    for (const how of hows) last = await it.dialled(how)
+  const dialled = async (...hows: DialResult[]): Promise<DialResult | undefined> => {
+    let last: DialResult | undefined
+    for (const how of hows) last = await it.onDialResult(how)
     return last
   }
   return { it, listened, lines, dialled }
@@ -145,7 +145,7 @@ describe('real nodes with local discovery', () => {
   test('hold the port if it is their listen address, but never if they only dial', async () => {
     const port = await freePort()
     const client = await start(`local:${port}`, { listen: undefined })
-    await eventually(() => !client.isSought(`local:${port}`), 'it has seen that nobody is there')
+    await eventually(() => !client.isFirstContactPending(`local:${port}`), 'it has seen that nobody is there')
     const node = await start(`local:${port}`, { listen: `127.0.0.1:${port}` })
     await eventually(() => node.isAtRendezvous && peersOf(client).size === 1, 'the client finds it')
     expect([client.isAtRendezvous, node.addresses]).toEqual([false, [`127.0.0.1:${port}`]])
@@ -158,7 +158,7 @@ describe('real nodes with local discovery', () => {
     })
     servers.push(server)
     await new Promise<void>(resolve => server.listen(port, '127.0.0.1', resolve))
-    const refusals: ConnectionRefusal[] = []
+    const refusals: ConnectionRejection[] = []
     const node = await start(`local:${port}`, { refused: refusal => refusals.push(refusal) })
     await eventually(() => refusals.length > 0, 'it says so')
     expect(refusals).toMatchObject([
@@ -171,7 +171,7 @@ describe('real nodes with local discovery', () => {
     const local = `local:${await freePort()}`
     const other = await start(local, { mesh: { name: 'other', secrets: ['a secret that only it knows'] } })
     await eventually(() => other.isAtRendezvous, 'the other mesh holds it')
-    const refusals: ConnectionRefusal[] = []
+    const refusals: ConnectionRejection[] = []
     const node = await start(local, { refused: refusal => refusals.push(refusal) })
     await eventually(() => refusals.length > 0, 'it says so')
     expect(refusals.map(({ code }) => code)).toEqual(['OTHER_MESH'])

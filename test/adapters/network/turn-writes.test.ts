@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { createServer, type Socket, connect as socketTo } from 'node:net'
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
-import { gatherWrites } from '../../../src/adapters/network/libp2p-tuning.ts'
+import { coalesceWrites } from '../../../src/adapters/network/libp2p-tuning.ts'
 
 interface Sender {
   readonly socket: Socket
@@ -24,7 +24,7 @@ async function pair(): Promise<{ sender: Sender; receiver: Socket; end(): void }
     unknown,
   ]
   const sender: Sender = { socket, sendData: () => expect.fail('it was not replaced') }
-  gatherWrites(sender)
+  coalesceWrites(sender)
   const end = (): void => {
     socket.destroy()
     receiver.destroy()

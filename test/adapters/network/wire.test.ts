@@ -6,17 +6,17 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
 import {
   type ByteStream,
-  createWire,
+  createLinkTransport,
   type EncryptedLink,
-  type Wire,
+  type LinkTransport,
 } from '../../../src/adapters/network/libp2p.ts'
 
 import { SystemRandom } from '../../../src/adapters/system/system-random.ts'
 
 const PROTOCOL = '/test/1'
 
-function wireOf(seed: number): Promise<Wire> {
-  return createWire({
+function wireOf(seed: number): Promise<LinkTransport> {
+  return createLinkTransport({
     ...{ seed: new Uint8Array(32).fill(seed), protocols: [PROTOCOL], upgradeMs: 5000, closeMs: 1000 },
     ...{
       strangersMax: 8,

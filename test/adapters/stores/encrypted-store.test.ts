@@ -4,10 +4,10 @@ import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { Cipher } from '../../../src/adapters/stores/cipher.ts'
 import { openDataDir } from '../../../src/adapters/stores/data-dir.ts'
-import { EncryptedStore, encrypted } from '../../../src/adapters/stores/encrypted-store.ts'
+import { EncryptedStore, withEncryption } from '../../../src/adapters/stores/encrypted-store.ts'
 import { MemoryStore } from '../../../src/adapters/stores/memory-store.ts'
 import { SystemClock } from '../../../src/adapters/system/system-clock.ts'
-import { allOf, META_KEY } from '../../../src/engine/store/keys.ts'
+import { keysWithPrefix, META_KEY } from '../../../src/engine/store/keys.ts'
 import { encodeMeta } from '../../../src/engine/store/meta.ts'
 import { createNode } from '../../../src/index.ts'
 import type { Store } from '../../../src/ports/store.ts'
@@ -89,7 +89,7 @@ describe('re-encrypting a store', () => {
     const { write } = store
     let left = writes
     store.write = (...args) => (left-- > 0 ? write.apply(store, args) : Promise.reject(new Error('killed')))
-    await expect(encrypted(store, keys, QUIET)).rejects.toThrow('killed')
+    await expect(withEncryption(store, keys, QUIET)).rejects.toThrow('killed')
     store.write = write
   }
 
@@ -99,21 +99,21 @@ describe('re-encrypting a store', () => {
       const store = await plainStore()
       const before = await entriesOf(store)
       await cutAt(writes, store, [A])
-      expect(await entriesOf(await encrypted(store, [A], QUIET))).toEqual(before)
+      expect(await entriesOf(await withEncryption(store, [A], QUIET))).toEqual(before)
       await cutAt(writes, store, [B, A])
-      await encrypted(store, [C, B, A], QUIET)
-      expect(await entriesOf(await encrypted(store, [C], QUIET))).toEqual(before)
+      await withEncryption(store, [C, B, A], QUIET)
+      expect(await entriesOf(await withEncryption(store, [C], QUIET))).toEqual(before)
       expect((await entriesOf(store)).join()).not.toContain(SECRET)
     },
   )
 
   test('requires both keys until it completes and changes nothing if one is missing', async () => {
     const store = await plainStore()
-    await encrypted(store, [A], QUIET)
+    await withEncryption(store, [A], QUIET)
     await cutAt(1, store, [B, A])
     const before = await entriesOf(store)
     for (const keys of [[A], [B], [C, B], [C, A]])
-      await expect(encrypted(store, keys, QUIET)).rejects.toMatchObject({ code: 'STORE_ENCRYPTED' })
+      await expect(withEncryption(store, keys, QUIET)).rejects.toMatchObject({ code: 'STORE_ENCRYPTED' })
     expect(await entriesOf(store)).toEqual(before)
   })
 })
@@ -186,7 +186,7 @@ describe('a node with keys', () => {
     const dataDir = folder()
     await fill(dataDir, [A])
     await inStore(dataDir, async store => {
-      const cursor = store.cursor(allOf('j'))
+      const cursor = store.cursor(keysWithPrefix('j'))
       const [[key, value]] = (await cursor.next(1)) as [[Uint8Array, Uint8Array]]
       await cursor.close()
       await store.write([{ type: 'put', key, value: value.with(20, value[20]! ^ 1) }], { sync: true })

@@ -7,7 +7,7 @@ import { createServer as createTlsServer } from 'node:https'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { expect, onTestFinished, test } from 'vitest'
-import { boundConnections, CONNECTION_TIMES } from '../../../src/adapters/system/http-server.ts'
+import { CONNECTION_TIMEOUTS, limitConnections } from '../../../src/adapters/system/http-server.ts'
 
 const file = (name: string): Buffer =>
   readFileSync(new URL(`../../http/certificates/${name}`, import.meta.url))
@@ -17,7 +17,7 @@ async function serve(
   server: Server,
   max = 10,
 ): Promise<{ endIdle: () => void; open: () => Promise<Socket> }> {
-  const endIdle = boundConnections(server, max)
+  const endIdle = limitConnections(server, max)
   server.on('request', (_, response) => void response.end('ok'))
   await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve))
   onTestFinished(() => {
@@ -40,7 +40,7 @@ async function ask(socket: Socket): Promise<string> {
 }
 
 test("the keep-alive timeout exceeds a typical load balancer's idle timeout", async () => {
-  const server = createServer(CONNECTION_TIMES)
+  const server = createServer(CONNECTION_TIMEOUTS)
   const { open } = await serve(server)
   const [, seconds] = /keep-alive: timeout=(\d+)/i.exec(await ask(await open())) ?? []
   expect(Number(seconds)).toBeGreaterThan(65)
@@ -48,10 +48,11 @@ test("the keep-alive timeout exceeds a typical load balancer's idle timeout", as
 })
 
 test.each([
-  ['plain', () => createServer(CONNECTION_TIMES)],
+  ['plain', () => createServer(CONNECTION_TIMEOUTS)],
   [
     'over TLS',
-    () => createTlsServer({ ...CONNECTION_TIMES, cert: file('first.cert.pem'), key: file('first.key.pem') }),
+    () =>
+      createTlsServer({ ...CONNECTION_TIMEOUTS, cert: file('first.cert.pem'), key: file('first.key.pem') }),
   ],
 ] as const)('a server that closes ends idle connections at once, %s', async (_, make): Promise<void> => {
   const server = make()
@@ -64,6 +65,6 @@ test.each([
 })
 
 test('idle connections are evicted at the connection limit', async () => {
-  const { open } = await serve(createServer(CONNECTION_TIMES), 4)
+  const { open } = await serve(createServer(CONNECTION_TIMEOUTS), 4)
   for (let i = 0; i < 12; i++) expect(await ask(await open())).toContain('200 OK')
 })

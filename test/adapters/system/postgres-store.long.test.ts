@@ -210,7 +210,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     const url = server.database()
     const proxy = await TcpProxy.to(server.port)
     const own = await opened(url.replace(`:${server.port}`, `:${proxy.port}`), 2)
-    const other = own.beside({})
+    const other = own.createSibling({})
     await other.open()
     await Promise.all([put(own, 'a', 'own'), put(other, 'a', 'other')])
     statement(url, `update carillon.places set epoch = epoch + 1, token = 'third' where place = 1`)

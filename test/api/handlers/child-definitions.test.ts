@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import { ChildDefinitions, defaultsOf } from '../../../src/api/handlers/child-definitions.ts'
+import { ChildDefinitions, createTaskDefaults } from '../../../src/api/handlers/child-definitions.ts'
 import type { HandlerRun } from '../../../src/api/handlers/run.ts'
 import { ByteReader } from '../../../src/lib/bytes.ts'
 import { Definition } from '../../../src/model/task/definition.ts'
 
 test('the id of a follow-up task comes from its run, and does not count as generated', () => {
-  const defaults = defaultsOf('balanced', {
+  const defaults = createTaskDefaults('balanced', {
     mintId: () => 'generated',
     idOfKey: () => 'key',
     now: () => 1000,

@@ -2,14 +2,14 @@
 
 import { expect, test } from 'vitest'
 import { ChildGroups, childrenPlan } from '../../../src/api/steps/child-groups.ts'
-import { STEP_ENTRY, type StepEntry } from '../../../src/model/task/steps/entries.ts'
+import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../src/model/task/steps/entries.ts'
 import { Steps } from '../../../src/model/task/steps.ts'
 
-const host = { id: 'a@1', askedBy: 'me', child: () => new Uint8Array(0) }
+const host = { id: 'a@1', fingerprint: 'me', child: () => new Uint8Array(0) }
 const wanted = Buffer.from(JSON.stringify({ count: 2, prefix: 'a@1/c0.1.', mode: 'all' }))
 const tasksOf = (...payloads: string[]) => payloads.map(payload => ({ name: 'ship', payload }))
 const ended = (n: number, state: 'done' | 'failed'): StepEntry => ({
-  ...STEP_ENTRY,
+  ...STEP_ENTRY_DEFAULTS,
   kind: 'child',
   key: `all/${n}`,
   state,
@@ -19,8 +19,8 @@ const ended = (n: number, state: 'done' | 'failed'): StepEntry => ({
 
 function groupsOf(state: StepEntry['state'], ...ends: readonly StepEntry[]): ChildGroups {
   const steps = new Steps()
-  const body = state === 'open' ? wanted : STEP_ENTRY.body
-  for (const entry of [{ ...STEP_ENTRY, kind: 'all', key: 'all', state, body } as const, ...ends])
+  const body = state === 'open' ? wanted : STEP_ENTRY_DEFAULTS.body
+  for (const entry of [{ ...STEP_ENTRY_DEFAULTS, kind: 'all', key: 'all', state, body } as const, ...ends])
     steps.take(entry)
   return new ChildGroups(host, steps)
 }
@@ -43,7 +43,7 @@ test('a failed legacy group keeps only its completed children', () => {
   const plan = childrenPlan([], undefined)
   const found = groups.find('all', tasksOf('tea', 'cups'), plan)
   expect(found.children).toEqual([{ all: 'all', n: 1 }, undefined])
-  const { asked } = groups.begin(found, tasksOf('tea', 'cups'), plan)
+  const { requested: asked } = groups.begin(found, tasksOf('tea', 'cups'), plan)
   expect(asked.children).toEqual([
     { all: 'all', n: 1 },
     { all: 'all#10001', n: 1 },

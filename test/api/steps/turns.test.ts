@@ -4,10 +4,10 @@ import { setImmediate as tick } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { RunSteps } from '../../../src/api/steps/run-steps.ts'
 import type { StepsHost } from '../../../src/api/steps/step-options.ts'
-import { jsonBody, STEP_ENTRY, type StepEntry } from '../../../src/model/task/steps/entries.ts'
-import { MATCHING } from '../../../src/model/task/steps/notes.ts'
+import { jsonBody, STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../src/model/task/steps/entries.ts'
+import { CALL_NOTE_PREFIX } from '../../../src/model/task/steps/notes.ts'
 import { Steps } from '../../../src/model/task/steps.ts'
-import { decodeSteps, encodeNews } from '../../../src/model/wire/steps.ts'
+import { decodeSteps, encodeStepUpdate } from '../../../src/model/wire/steps.ts'
 
 function attempt(known?: Steps) {
   const said: StepEntry[] = []
@@ -27,30 +27,30 @@ function attempt(known?: Steps) {
       const timer = setImmediate(callback)
       return { cancel: () => clearImmediate(timer) }
     },
-    say(bytes) {
+    sendSteps(bytes) {
       const { number, entries } = decodeSteps(bytes)
       state.number = Math.max(state.number, number)
-      said.push(...entries.filter(({ key }) => !key.startsWith(MATCHING)))
+      said.push(...entries.filter(({ key }) => !key.startsWith(CALL_NOTE_PREFIX)))
     },
-    leave: () => void Object.assign(state, { hasLeft: true }),
+    suspend: () => void Object.assign(state, { hasLeft: true }),
   } satisfies Partial<StepsHost>
   const run = new RunSteps(host as StepsHost, known)
   const settle = async (): Promise<void> => {
     for (let i = 0; i < 300; i++) await tick()
   }
   const commit = (): Promise<void> => {
-    run.news(encodeNews({ committed: state.number, entries: [] }))
+    run.receiveUpdate(encodeStepUpdate({ committed: state.number, entries: [] }))
     return settle()
   }
   const send = (name: string): void => {
     const message = {
-      ...STEP_ENTRY,
+      ...STEP_ENTRY_DEFAULTS,
       kind: 'message',
       key: `${name}#1`,
       state: 'open',
       body: jsonBody(1),
     } as const
-    run.news(encodeNews({ committed: 0, entries: [message] }))
+    run.receiveUpdate(encodeStepUpdate({ committed: 0, entries: [message] }))
   }
   return { run, said, state, settle, commit, send }
 }
@@ -188,7 +188,7 @@ test('a step that is retrying when its handler fails finishes before compensatio
 
 test('a message that arrives in the turn of a replay does not overtake a stored result', async () => {
   const known = new Steps()
-  known.take({ ...STEP_ENTRY, kind: 'sleep', key: 'sleep', state: 'done', order: 1 })
+  known.take({ ...STEP_ENTRY_DEFAULTS, kind: 'sleep', key: 'sleep', state: 'done', order: 1 })
   const { run, send } = attempt(known)
   const winner = Promise.race([run.sleep(5000).then(() => 'sleep'), run.waitFor('x')])
   send('x')

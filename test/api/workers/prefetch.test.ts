@@ -13,7 +13,7 @@ test.each([
 })
 
 function ended(prefetch: Prefetch, times: number, ms: number, isPromise: boolean): void {
-  for (let i = 0; i < times; i++) prefetch.ended(ms, isPromise)
+  for (let i = 0; i < times; i++) prefetch.recordRun(ms, isPromise)
 }
 
 test('nothing is prefetched while the run duration is unknown or long', () => {
@@ -27,7 +27,7 @@ test('fast runs enable prefetching, and a stall disables it', () => {
   const prefetch = new Prefetch(5)
   ended(prefetch, 4, 1, true)
   expect(prefetch.window).toBe(5 + 100)
-  prefetch.stalled()
+  prefetch.onStalled()
   expect(prefetch.window).toBe(5)
 })
 

@@ -5,15 +5,15 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { SYSTEM_NODES } from '../../../src/cli/machine.ts'
-import { ApiBed } from '../../http/bed.ts'
+import { ApiFixture } from '../../http/bed.ts'
 import { FILES } from '../../model/task/schedule/calendars/files.ts'
 import { carillon } from '../fake-node.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'carillon-calendars-'))
-let bed: ApiBed
+let bed: ApiFixture
 
 beforeAll(async () => {
-  bed = await ApiBed.open()
+  bed = await ApiFixture.open()
 })
 
 afterAll(async () => {

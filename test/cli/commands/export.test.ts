@@ -3,22 +3,22 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { SYSTEM_NODES } from '../../../src/cli/machine.ts'
 import { runProgram } from '../../../src/cli/program.ts'
-import { ApiBed } from '../../http/bed.ts'
+import { ApiFixture } from '../../http/bed.ts'
 import { FakeNode, worldOf } from '../fake-node.ts'
 
-let here: ApiBed
-let there: ApiBed
+let here: ApiFixture
+let there: ApiFixture
 
 beforeAll(async () => {
-  here = await ApiBed.open()
-  there = await ApiBed.open({ profile: 'economy' })
+  here = await ApiFixture.open()
+  there = await ApiFixture.open({ profile: 'economy' })
 })
 afterAll(async () => {
   await here.close()
   await there.close()
 })
 
-async function carillon(bed: ApiBed, argv: readonly string[], stdin = '') {
+async function carillon(bed: ApiFixture, argv: readonly string[], stdin = '') {
   const env = { CARILLON_URL: bed.url, CARILLON_TOKEN: bed.token }
   const { world, ran } = worldOf({ env, stdin, nodes: SYSTEM_NODES, now: Date.now })
   return { code: await runProgram(argv, world), ...ran }

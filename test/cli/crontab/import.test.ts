@@ -2,7 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { importName, planImport, wantedOf } from '../../../src/cli/crontab/import-plan.ts'
+import { importName, planImport, tasksFromEntries } from '../../../src/cli/crontab/import-plan.ts'
 import { parseCrontab } from '../../../src/model/task/crontab/parse.ts'
 import type { TaskView } from '../../../src/model/task/views.ts'
 import { carillon, FakeNode, NOW } from '../fake-node.ts'
@@ -202,7 +202,8 @@ test("an import plan matches the node's responses, and a second plan has no chan
     fc.asyncProperty(crontab, crontab, fc.boolean(), async (before, after, economy) => {
       const node = new FakeNode()
       if (economy) node.profile = { precision: 'low', guarantee: 'at-most-once' }
-      const wanted = (text: string) => wantedOf(parseCrontab(text, { form: 'user' }).entries, 'f', NOW).lines
+      const wanted = (text: string) =>
+        tasksFromEntries(parseCrontab(text, { form: 'user' }).entries, 'f', NOW).lines
       const existing = async () => {
         const tasks: TaskView[] = []
         for await (const task of node.tasks({ tag: 'crontab:f' })) tasks.push(task)

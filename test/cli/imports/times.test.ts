@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import { parseCrontab } from 'graphile-worker'
 import { describe, expect, test } from 'vitest'
 import { timeSpan } from '../../../src/cli/imports/time-span.ts'
-import { firstDifference, joined } from '../../../src/cli/imports/times.ts'
+import { firstDifference, mergeTimes } from '../../../src/cli/imports/times.ts'
 import {
   cronParserTimes,
   eventBridgeTimes,
@@ -12,7 +12,7 @@ import {
   kubernetesTimes,
 } from '../../../src/model/task/schedule/foreign/dialects.ts'
 import { onCalendarTimes } from '../../../src/model/task/schedule/foreign/on-calendar.ts'
-import { optionsOf, type Times } from '../../../src/model/task/schedule/foreign/times.ts'
+import { type ScheduleFields, toScheduleOptions } from '../../../src/model/task/schedule/foreign/times.ts'
 import {
   type OccurrenceSpec,
   occurrences,
@@ -26,11 +26,11 @@ const SPRING = Date.UTC(2030, 2, 30, 12)
 const AUTUMN = Date.UTC(2030, 9, 26, 12)
 const PARIS = 'Europe/Paris'
 
-const instants = (times: Times, count: number, from = FROM) =>
-  occurrences(optionsOf(times) as OccurrenceSpec, { from, count })
-const minutes = (times: Times, count: number, from = FROM) =>
+const instants = (times: ScheduleFields, count: number, from = FROM) =>
+  occurrences(toScheduleOptions(times) as OccurrenceSpec, { from, count })
+const minutes = (times: ScheduleFields, count: number, from = FROM) =>
   instants(times, count, from).map(at => new Date(at).toISOString().slice(5, 16))
-const difference = (times: Times, options: object = optionsOf(times)) =>
+const difference = (times: ScheduleFields, options: object = toScheduleOptions(times)) =>
   firstDifference(times, recurrenceOf(scheduleOf(options as OccurrenceSpec, FROM), ''), FROM, YEAR_END)
 const calendar = (event: string) => onCalendarTimes(event, zone => zone ?? 'UTC')
 
@@ -44,7 +44,7 @@ describe('Kubernetes', () => {
   })
 
   test("accepts a step larger than the field's range", () => {
-    expect(optionsOf(kubernetesTimes('*/90 * ? * *', 'UTC')).cron).toBe('0 * * * *')
+    expect(toScheduleOptions(kubernetesTimes('*/90 * ? * *', 'UTC')).cron).toBe('0 * * * *')
   })
 
   test('skips times in a daylight saving gap and runs repeated times twice', () => {
@@ -75,7 +75,7 @@ describe('EventBridge', () => {
     ['0 9 2/7 * ? *', '0 9 2-30/7 * *'],
   ])('cron(%s) is %s, for a whole year', (pattern, cron) => {
     const times = eventBridgeTimes(pattern, PARIS)
-    expect(optionsOf(times).cron).toBe(cron)
+    expect(toScheduleOptions(times).cron).toBe(cron)
     expect(difference(times)).toBeUndefined()
   })
 
@@ -99,7 +99,7 @@ describe('schedule comparison', () => {
   test('checks every occurrence around a daylight saving transition, even for a per-minute pattern', () => {
     const times = kubernetesTimes('* * * * *', PARIS)
     expect(difference(times)).toBeUndefined()
-    expect(difference(times, { ...optionsOf(times), dst: { overlap: 'first' } })?.theirs).toBe(
+    expect(difference(times, { ...toScheduleOptions(times), dst: { overlap: 'first' } })?.theirs).toBe(
       Date.UTC(2030, 9, 27, 1),
     )
   })
@@ -182,7 +182,7 @@ describe('systemd', () => {
   ] as const
 
   test.each(EVENTS)('%s is %s, for a whole year', (event, ours) => {
-    const { cron, rrule } = optionsOf(calendar(event))
+    const { cron, rrule } = toScheduleOptions(calendar(event))
     expect(cron ?? rrule).toBe(ours)
     expect(difference(calendar(event))).toBeUndefined()
   })
@@ -215,10 +215,14 @@ describe('systemd', () => {
   })
 
   test('merges events that differ in one field and splits non-consecutive years', () => {
-    const crons = (...events: string[]) => joined(events.map(calendar)).map(times => optionsOf(times).cron)
+    const crons = (...events: string[]) =>
+      mergeTimes(events.map(calendar)).map(times => toScheduleOptions(times).cron)
     expect(crons('Mon 3:00', 'Mon 15:00', 'Thu 3,15:00')).toEqual(['0 3,15 * * 1,4'])
     expect(crons('3:00', '15:30')).toEqual(['0 3 * * *', '30 15 * * *'])
-    expect(joined([calendar('30,31,2033-01-01')]).map(({ years }) => years)).toEqual([[2030, 2031], [2033]])
+    expect(mergeTimes([calendar('30,31,2033-01-01')]).map(({ years }) => years)).toEqual([
+      [2030, 2031],
+      [2033],
+    ])
   })
 
   test('time spans are seconds without a unit, and add up', () => {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { hangUpEnds } from '../../../src/cli/up/crontabs.ts'
+import { createHangUpCheck } from '../../../src/cli/up/crontabs.ts'
 
 test.each([
   ['without a crontab there is nothing to read again', false, {}, [false, false], true],
@@ -9,5 +9,5 @@ test.each([
   ['but not what was started with nohup', false, { _: '/usr/bin/nohup' }, [true, false], false],
 ])('%s', (_, hasCrontabs, env, terminals, ends) => {
   const left = [...terminals]
-  expect(hangUpEnds(hasCrontabs, env, () => left.shift() ?? false)()).toBe(ends)
+  expect(createHangUpCheck(hasCrontabs, env, () => left.shift() ?? false)()).toBe(ends)
 })

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, test } from 'vitest'
-import { placeOf } from '../../../src/api/handlers/handler-at.ts'
+import { getHandlerPlacement } from '../../../src/api/handlers/handler-at.ts'
 import { loadHandlers, SYSTEM_LOAD } from '../../../src/cli/up/handlers-file.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'carillon-handlers-'))
@@ -32,7 +32,7 @@ describe('a handlers file', () => {
       more: { run: 1 },
     })
     expect(Object.keys(handlers)).toEqual(['one', 'resize'])
-    expect(placeOf(handlers.resize)).toMatchObject({
+    expect(getHandlerPlacement(handlers.resize)).toMatchObject({
       options: { concurrency: 2 },
       workers: { run: 'thread', file: at.href },
     })

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
-import { Flags, type Values } from '../../../src/cli/flags.ts'
+import { Flags, type FlagValues } from '../../../src/cli/flags.ts'
 import { UP_COMMANDS } from '../../../src/cli/specs/up.ts'
-import { meshOptions as leftOpen, movedPort, nodeText } from '../../../src/cli/up/mesh-options.ts'
+import { meshOptions as leftOpen, nodeText, portFallbackNotice } from '../../../src/cli/up/mesh-options.ts'
 
 /** Builds the mesh options as `up` does. */
-function meshOptions(values: Values, env: Record<string, string>): object {
+function meshOptions(values: FlagValues, env: Record<string, string>): object {
   const flags = new Flags(UP_COMMANDS[0]?.options, values)
   return { ...flags.options<object>(), ...leftOpen(flags, env) }
 }
@@ -31,7 +31,7 @@ test('for a node that joins on this host only, createNode chooses the address', 
   expect(meshOptions({ join: ['local'] }, {})).toEqual({ join: ['local'], mesh: {} })
   for (const join of [['mdns'], ['local', 'mdns']])
     expect(meshOptions({ join }, {})).toEqual({ listen: '0.0.0.0', join, mesh: {} })
-  const moved = movedPort({ address: '127.0.0.1:41233', slot: undefined }, { join: ['local'] })
+  const moved = portFallbackNotice({ address: '127.0.0.1:41233', slot: undefined }, { join: ['local'] })
   expect(moved).toMatch(/^port 7400 is taken/)
 })
 
@@ -61,7 +61,7 @@ test('the node description includes its address and slot', () => {
 
 test('a port conflict is reported with the fallback port', () => {
   const at = (address: string, listen: string, slot?: number): string | undefined =>
-    movedPort({ address, slot }, { listen })
+    portFallbackNotice({ address, slot }, { listen })
   expect(at('0.0.0.0:41233', '0.0.0.0')).toMatch(/^port 7400 is taken .* listens on port 41233\./)
   expect(at('[::]:41233', '::', 2)).toMatch(/^port 7401 is taken/)
   for (const [address, listen] of [
@@ -70,5 +70,5 @@ test('a port conflict is reported with the fallback port', () => {
     ['127.0.0.1:9000', '127.0.0.1:9000'],
   ] as const)
     expect(at(address, listen)).toBeUndefined()
-  expect(movedPort({ address: undefined, slot: undefined }, {})).toBeUndefined()
+  expect(portFallbackNotice({ address: undefined, slot: undefined }, {})).toBeUndefined()
 })

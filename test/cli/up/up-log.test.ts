@@ -15,14 +15,14 @@ const parsed = (lines: readonly string[]) => lines.map(line => JSON.parse(line) 
 test('each event is a line of JSON with its level, and names the run', () => {
   const lines: string[] = []
   const report = reportTo(lines)
-  report.data('started', { pid: 7 })
+  report.printJson('started', { pid: 7 })
   const failed = { name: 'Error', message: 'no such\nhost', code: 'ENOTFOUND' }
   const ended = { startedAt: NOW + 4, endedAt: NOW + 10, scheduledAt: NOW, attempt: 1 }
   report.event({ type: 'run', run: run({ ...ended, state: 'completed', result: 'secret' }) })
   report.event({ type: 'run', run: run({ ...ended, state: 'failed', error: failed }) })
   report.event({ type: 'store-full', full: true, freeBytes: 0 })
   report.event({ type: 'no-worker', name: 'mail', waiting: 3 })
-  report.say('for people only')
+  report.print('for people only')
   expect(lines.every(line => line.endsWith('\n') && line.indexOf('\n') === line.length - 1)).toBe(true)
   expect(parsed(lines)).toMatchObject([
     { level: 'info', type: 'started' },

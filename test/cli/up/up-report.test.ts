@@ -10,7 +10,7 @@ test('crontab runs are labelled by command, and other shell runs by id', () => {
     { id: 'crontab:tab:1', command: '/usr/local/bin/backup --all --to /mnt/far/away' },
     { id: 'crontab:tab:2', command: 'date' },
   ])
-  report.release()
+  report.flush()
   const ended = { name: 'command', startedAt: NOW + 4, endedAt: NOW + 90_000, attempt: 1 }
   const error = { name: 'CommandFailed', message: 'exit code 3: oops' }
   const result = { stdout: 'Friday\n' }
@@ -37,7 +37,7 @@ test('crontab runs are labelled by command, and other shell runs by id', () => {
 test('a failed attempt is logged with its task, time and next retry', () => {
   const { world, ran } = worldOf()
   const report = new UpReport(new CommandContext(world, false), { quiet: true, own: new Set() })
-  report.release()
+  report.flush()
   const failed = { id: 'nightly@1', task: 'nightly', name: 'report', state: 'retrying', attempt: 2 } as const
   const error = { name: 'Error', message: 'no such host' }
   report.event({

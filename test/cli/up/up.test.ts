@@ -8,26 +8,26 @@ import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
 import { expect, onTestFinished, test } from 'vitest'
 import { createNode } from '../../../src/api/create-node.ts'
-import { countKept } from '../../../src/cli/up/up.ts'
+import { countStoredTasks } from '../../../src/cli/up/up.ts'
 import { CarillonError, type ErrorCode } from '../../../src/errors.ts'
 import { createHttpClient } from '../../../src/http/index.ts'
 import { eventually } from '../../support/loopback-nodes.ts'
 
 /** Lists two tasks, and then fails. */
-function failing(code: ErrorCode): Parameters<typeof countKept>[0] {
+function failing(code: ErrorCode): Parameters<typeof countStoredTasks>[0] {
   async function* tasks() {
     for (const id of ['a', 'b']) yield { id, nextAt: 1, open: [] }
     throw new CarillonError(code, 'no node acts for range 7 now')
   }
-  return { tasks } as unknown as Parameters<typeof countKept>[0]
+  return { tasks } as unknown as Parameters<typeof countStoredTasks>[0]
 }
 
 test('startup continues if tasks cannot be counted yet', async () => {
-  expect(await countKept(failing('NOT_OWNER'), 0)).toEqual({
+  expect(await countStoredTasks(failing('NOT_OWNER'), 0)).toEqual({
     kept: 2,
     why: 'no node acts for range 7 now',
   })
-  await expect(countKept(failing('CLOSED'), 0)).rejects.toMatchObject({ code: 'CLOSED' })
+  await expect(countStoredTasks(failing('CLOSED'), 0)).rejects.toMatchObject({ code: 'CLOSED' })
 })
 
 const MAIN = join(import.meta.dirname, '../../../src/cli/main.ts')

@@ -1,10 +1,16 @@
 import { beforeEach, expect, test } from 'vitest'
-import { type Queue, toldOf, withFound, withPassed, withTold } from '../../../src/engine/alerts/queue.ts'
+import {
+  markSent,
+  type Queue,
+  withIncidents,
+  withResolved,
+  withSent,
+} from '../../../src/engine/alerts/queue.ts'
 import {
   AlertRules,
+  canConfirmResolved,
   type Incident,
-  isWell,
-  type Observed,
+  type NodeObservation,
   outageOf,
 } from '../../../src/engine/alerts/rules.ts'
 import { RunTotals } from '../../../src/engine/events/events.ts'
@@ -31,13 +37,18 @@ function statusOf(fields: object = {}): StatusView {
   } as unknown as StatusView
 }
 
-const observed = (fields?: object): Observed => ({ status: statusOf(fields), node: 'node-b', totals, now })
+const observed = (fields?: object): NodeObservation => ({
+  status: statusOf(fields),
+  node: 'node-b',
+  totals,
+  now,
+})
 
 /** Returns the incidents of one check and marks them as reported. */
 function look(fields?: object, alert: object = {}): Incident[] {
   const seen = observed(fields)
   const incidents = rules.incidents({ ...DEFAULT_ALERT, ...alert }, seen)
-  rules.took(seen)
+  rules.acknowledge(seen)
   return incidents
 }
 
@@ -141,9 +152,9 @@ test('only a node that can observe a condition reports it as resolved', () => {
   const store = { state: 'live', node: 'node-a', skewMs: null as number | null }
   const mesh = { ready: true, ranges: { belowReplicas: 0 }, stores: [store] }
   const well = (kind: 'disk' | 'clock' | 'copies', subject: string, fields: object = { mesh }) =>
-    isWell(kind, subject, observed(fields))
+    canConfirmResolved(kind, subject, observed(fields))
   expect([well('disk', 'node-b'), well('disk', 'node-a'), well('disk', '')]).toEqual([true, false, true])
-  expect(isWell('disk', '', { ...observed(), isCutOff: true })).toBe(false)
+  expect(canConfirmResolved('disk', '', { ...observed(), isCutOff: true })).toBe(false)
   expect([well('copies', ''), well('copies', '', { mesh: { ...mesh, ready: false } })]).toEqual([true, false])
   // Clocks have not been compared yet right after startup.
   expect(well('clock', 'node-b')).toBe(false)
@@ -162,17 +173,17 @@ test('runs delayed by a rate limit are not reported as late or never run', () =>
 
 test('a database outage reported by several nodes is resolved once', async () => {
   const incident: Incident = { kind: 'disk', subject: '', label: 'the database', text: 'it is away' }
-  const toldAt = (at: number): Queue => toldOf(withFound({}, [incident], at, 3_600_000), at + 30_000)
+  const toldAt = (at: number): Queue => markSent(withIncidents({}, [incident], at, 3_600_000), at + 30_000)
   const [first, second] = [toldAt(now), toldAt(now + 5000)]
-  const open = withTold(withTold({}, first), second)
+  const open = withSent(withSent({}, first), second)
   expect(Object.values(open)).toMatchObject([{ sent: now + 35_000 }])
-  const over = { ...open, ...toldOf(await withPassed(open, now + 60_000, () => true), now + 72_000) }
+  const over = { ...open, ...markSent(await withResolved(open, now + 60_000, () => true), now + 72_000) }
   expect(Object.values(over)).toMatchObject([{ isOver: true }])
   // The second node reconnects to the database only now.
-  expect(withTold(over, second)).toEqual(over)
+  expect(withSent(over, second)).toEqual(over)
   const next = toldAt(now + 600_000)
-  expect(Object.values(withTold(over, next))).toMatchObject([{ sent: now + 630_000 }])
-  expect(withTold(over, next).disk).not.toHaveProperty('isOver')
+  expect(Object.values(withSent(over, next))).toMatchObject([{ sent: now + 630_000 }])
+  expect(withSent(over, next).disk).not.toHaveProperty('isOver')
 })
 
 test('no outage is reported if another node stayed up or the downtime was brief', () => {

@@ -6,7 +6,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { AbortReason, OutcomeKind } from '../../../src/model/wire/worker-protocol.ts'
-import { type FakeWorker, TestBed, TestRun } from './test-bed.ts'
+import { DispatcherFixture, type FakeWorker, TestRun } from './test-bed.ts'
 
 const NAMES = ['a', 'b', 'c'] as const
 const WORKERS_MAX = 4
@@ -27,7 +27,7 @@ interface Claim {
 
 /** Applies generated steps to the dispatcher and tracks every run independently. */
 class Ledger {
-  readonly bed: TestBed
+  readonly bed: DispatcherFixture
   readonly runs: TestRun[] = []
   /** Runs in the dispatcher. A run is removed when it ends, is rejected or is withdrawn. */
   readonly open = new Set<TestRun>()
@@ -47,7 +47,7 @@ class Ledger {
       this.close(run)
       if (this.chance(this.again)) this.offer(run)
     }
-    this.bed = new TestBed(
+    this.bed = new DispatcherFixture(
       { inFlightBytesMax, limit: LIMIT },
       {
         starting: run => {
@@ -321,7 +321,7 @@ function drain(ledger: Ledger): void {
     worker.answer()
     expect(worker.connection.inFlightBytes).toBe(0)
     expect(worker.connection.attempts.size).toBe(0)
-    for (const { taken } of worker.connection.credits.values()) expect(taken.used).toBe(0)
+    for (const { usage: taken } of worker.connection.credits.values()) expect(taken.used).toBe(0)
   }
   expect(bed.dispatcher.counts()).toEqual({ queued: 0, running: 0, withoutWorker: [] })
   bed.clock.advance(1000)

@@ -1,13 +1,13 @@
 import { describe, expect, test } from 'vitest'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../src/lib/bytes.ts'
 import { MESSAGE } from '../../../src/model/wire/frame.ts'
-import { type FakeWorker, type HostCall, TestBed, type TestRun } from './test-bed.ts'
+import { DispatcherFixture, type FakeWorker, type HostCall, type TestRun } from './test-bed.ts'
 
 const ends = (calls: readonly HostCall[]) => calls.map(([what, run]) => `${what} ${run}`)
 
 describe('Dispatcher: assigning runs to workers', () => {
   test('sends nothing before flush, and the runs of one turn in one message', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     bed.offer(3, 'a')
     expect(worker.take()).toEqual([])
@@ -17,7 +17,7 @@ describe('Dispatcher: assigning runs to workers', () => {
   })
 
   test('sends runs by priority, and FIFO within a priority', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 1 })
     for (const priority of [0, 5, -5, 5, 0]) bed.offer(1, 'a', { priority })
     const order: string[] = []
@@ -29,7 +29,7 @@ describe('Dispatcher: assigning runs to workers', () => {
   })
 
   test('respects the worker window and each handler window', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 3, b: 10 }, 5)
     bed.offer(10, 'a')
     bed.offer(10, 'b')
@@ -42,7 +42,7 @@ describe('Dispatcher: assigning runs to workers', () => {
   })
 
   test('pending claims count against the worker window as well as the handler window', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10, b: 10 }, 4)
     bed.offer(4, 'a', { strict: true })
     bed.dispatcher.flush()
@@ -53,7 +53,7 @@ describe('Dispatcher: assigning runs to workers', () => {
   })
 
   test('exceeds the in-flight byte limit by at most one payload', () => {
-    const bed = new TestBed({ inFlightBytesMax: 1000 })
+    const bed = new DispatcherFixture({ inFlightBytesMax: 1000 })
     const worker = bed.worker({ a: 100 })
     bed.offer(10, 'a', { payloadBytes: 400 })
     expect(bed.turn(worker)).toHaveLength(3)
@@ -62,7 +62,7 @@ describe('Dispatcher: assigning runs to workers', () => {
   })
 
   test('releases the original byte count when a task is replaced in flight', () => {
-    const bed = new TestBed({ inFlightBytesMax: 1000 })
+    const bed = new DispatcherFixture({ inFlightBytesMax: 1000 })
     const worker = bed.worker({ a: 100 })
     for (let round = 0; round < 10; round++) {
       const [run] = bed.offer(1, 'a', { payloadBytes: 900 }) as [TestRun]
@@ -74,7 +74,7 @@ describe('Dispatcher: assigning runs to workers', () => {
   })
 
   test('splits messages at about one megabyte', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 100 })
     bed.offer(20, 'a', { payloadBytes: 100_000 })
     expect(bed.turn(worker)).toHaveLength(20)
@@ -82,7 +82,7 @@ describe('Dispatcher: assigning runs to workers', () => {
   })
 
   test('serves handlers round-robin when the worker window is the bottleneck', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 1000, b: 1000, c: 1000 }, 9)
     bed.offer(300, 'a')
     bed.offer(300, 'b')
@@ -98,7 +98,7 @@ describe('Dispatcher: assigning runs to workers', () => {
   })
 
   test('one flush uses all available credit, even if another handler has none', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 500, b: 0 })
     bed.offer(300, 'a')
     bed.offer(1, 'b')
@@ -106,7 +106,7 @@ describe('Dispatcher: assigning runs to workers', () => {
   })
 
   test('serves workers round-robin and skips those without credit', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const workers = [
       bed.worker({ a: 100 }),
       bed.worker({ a: 2 }),
@@ -119,7 +119,7 @@ describe('Dispatcher: assigning runs to workers', () => {
   })
 
   test('pause stops dispatching but lets sent runs finish', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 1 })
     bed.offer(2, 'a')
     bed.turn(worker)
@@ -131,7 +131,7 @@ describe('Dispatcher: assigning runs to workers', () => {
   })
 
   test('a handler may queue as many runs as it leaves room for, excluding sent runs', () => {
-    const bed = new TestBed({ queueMax: 20 })
+    const bed = new DispatcherFixture({ queueMax: 20 })
     const worker = bed.worker({ a: 4 })
     expect(bed.dispatcher.roomFor('a')).toBe(20)
     bed.offer(10, 'a')
@@ -144,7 +144,7 @@ describe('Dispatcher: assigning runs to workers', () => {
   })
 
   test('a later hello adds handlers and changes windows', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 1 })
     bed.offer(4, 'a')
     bed.offer(1, 'b')
@@ -159,7 +159,7 @@ describe('Dispatcher: assigning runs to workers', () => {
 
 describe('Dispatcher: withdrawn and aborted runs', () => {
   test('a withdrawn run is not sent, and is queued last when offered again', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     const [first, second] = bed.offer(3, 'a') as [TestRun, TestRun]
     expect(bed.dispatcher.withdraw(first)).toBe(true)
@@ -171,7 +171,7 @@ describe('Dispatcher: withdrawn and aborted runs', () => {
   })
 
   test('a run is withdrawn from its original queue after its handler has changed', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10, b: 10 })
     const [run] = bed.offer(2, 'a') as [TestRun]
     run.name = 'b'
@@ -183,7 +183,7 @@ describe('Dispatcher: withdrawn and aborted runs', () => {
   })
 
   test('runs withdrawn from a queue without a worker are discarded', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     bed.offer(10, 'a')
     for (let i = 0; i < 1000; i++) {
       const [run] = bed.offer(1, 'a') as [TestRun]
@@ -196,7 +196,7 @@ describe('Dispatcher: withdrawn and aborted runs', () => {
   })
 
   test('an abort is sent to the worker, whose late outcome releases the credit', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 1 })
     const [run] = bed.offer(2, 'a') as [TestRun]
     bed.turn(worker)
@@ -210,7 +210,7 @@ describe('Dispatcher: withdrawn and aborted runs', () => {
   })
 
   test('an aborted run can be offered again while its worker still holds the old attempt', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 2 })
     const [run] = bed.offer(1, 'a') as [TestRun]
     bed.turn(worker)
@@ -224,7 +224,7 @@ describe('Dispatcher: withdrawn and aborted runs', () => {
   })
 
   test('a run aborted before the end of the turn never reaches the worker', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 2 })
     const [first, second] = bed.offer(3, 'a') as [TestRun, TestRun]
     bed.dispatcher.flush()
@@ -237,7 +237,7 @@ describe('Dispatcher: withdrawn and aborted runs', () => {
   })
 
   test('progress from an aborted attempt is ignored', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 1 })
     const [run] = bed.offer(1, 'a') as [TestRun]
     bed.turn(worker)
@@ -255,7 +255,7 @@ describe('Dispatcher: withdrawn and aborted runs', () => {
 
 describe('Dispatcher: claims', () => {
   test('a strict run is sent only when its claim is synced', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     const [run] = bed.offer(1, 'a', { strict: true }) as [TestRun]
     expect(bed.turn(worker)).toEqual([])
@@ -267,7 +267,7 @@ describe('Dispatcher: claims', () => {
   })
 
   test('a claim may complete synchronously', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     bed.claimsAtOnce = true
     const worker = bed.worker({ a: 10 })
     bed.offer(3, 'a', { strict: true })
@@ -275,7 +275,7 @@ describe('Dispatcher: claims', () => {
   })
 
   test('a rejected claim releases the credit, drops the run and notifies the host', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 1 })
     const [run] = bed.offer(2, 'a', { strict: true }) as [TestRun]
     bed.turn(worker)
@@ -288,7 +288,7 @@ describe('Dispatcher: claims', () => {
   })
 
   test('a run withdrawn during its claim is not sent, and holds its credit until the claim ends', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 1 })
     const [run] = bed.offer(1, 'a', { strict: true }) as [TestRun]
     bed.offer(1, 'a')
@@ -302,7 +302,7 @@ describe('Dispatcher: claims', () => {
   })
 
   test.each([true, false])('a stale claim result (%s) does not apply to a later offer', go => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     const [run] = bed.offer(1, 'a', { strict: true }) as [TestRun]
     bed.turn(worker)
@@ -315,11 +315,11 @@ describe('Dispatcher: claims', () => {
     expect(bed.turn(worker)).toEqual([])
     bed.answerClaims(true)
     expect(bed.turn(worker)).toEqual(['a1'])
-    expect(worker.connection.room).toBe(999)
+    expect(worker.connection.freeCapacity).toBe(999)
   })
 
   test('a run whose worker disconnects during the claim is requeued first', () => {
-    const bed = new TestBed({}, { outcome: run => bed.dispatcher.offer(run) })
+    const bed = new DispatcherFixture({}, { outcome: run => bed.dispatcher.offer(run) })
     const gone = bed.worker({ a: 1 })
     bed.offer(2, 'a', { strict: true })
     bed.turn(gone)
@@ -330,7 +330,7 @@ describe('Dispatcher: claims', () => {
   })
 
   test('completing a claim twice throws', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     bed.worker({ a: 10 })
     bed.offer(1, 'a', { strict: true })
     bed.dispatcher.flush()
@@ -342,7 +342,7 @@ describe('Dispatcher: claims', () => {
 
 describe('Dispatcher: concurrency limit gate', () => {
   test('runs over the limit use no worker credit, and are sent first once admitted', () => {
-    const bed = new TestBed({ limit: 1 })
+    const bed = new DispatcherFixture({ limit: 1 })
     const worker = bed.worker({ a: 2 })
     bed.offer(3, 'a', { isLimited: true, strict: true })
     bed.offer(2, 'a')
@@ -356,7 +356,7 @@ describe('Dispatcher: concurrency limit gate', () => {
   })
 
   test('runs waiting for the limit use no queue capacity and can be withdrawn', () => {
-    const bed = new TestBed({ limit: 1, queueMax: 10 })
+    const bed = new DispatcherFixture({ limit: 1, queueMax: 10 })
     const worker = bed.worker({ a: 9, b: 9 })
     const runs = bed.offer(4, 'a', { isLimited: true }) as [TestRun, TestRun]
     expect(bed.turn(worker)).toEqual(['a1'])
@@ -371,7 +371,7 @@ describe('Dispatcher: concurrency limit gate', () => {
 
 describe('Dispatcher: timeouts', () => {
   test('the timeout counts from the start of the attempt', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     const [run] = bed.offer(1, 'a', { timeoutMs: 100 }) as [TestRun]
     bed.turn(worker)
@@ -391,7 +391,7 @@ describe('Dispatcher: timeouts', () => {
   })
 
   test('a late `unstarted` outcome is reported and releases the credit', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     const [run] = bed.offer(1, 'a') as [TestRun]
     bed.turn(worker)
@@ -400,11 +400,11 @@ describe('Dispatcher: timeouts', () => {
     bed.turn(worker)
     worker.outcome(handle, 'unstarted')
     expect(ends(bed.calls)).toEqual(['late unstarted a1'])
-    expect(worker.connection.room).toBe(1000)
+    expect(worker.connection.freeCapacity).toBe(1000)
   })
 
   test('a finished attempt does not time out, and a duplicate `started` is ignored', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     const [run] = bed.offer(1, 'a', { timeoutMs: 100 }) as [TestRun]
     bed.turn(worker)
@@ -417,7 +417,7 @@ describe('Dispatcher: timeouts', () => {
   })
 
   test('deadlines fire in order from a single timer', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 1000 })
     const runs = [300, 100, 200, 100].flatMap(timeoutMs => bed.offer(1, 'a', { timeoutMs }))
     bed.turn(worker)
@@ -434,7 +434,7 @@ describe('Dispatcher: timeouts', () => {
   })
 
   test('the timeout callback may abort another expired attempt', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     const runs = bed.offer(2, 'a', { timeoutMs: 100 }) as [TestRun, TestRun]
     bed.turn(worker)
@@ -447,7 +447,7 @@ describe('Dispatcher: timeouts', () => {
   })
 
   test('stop cancels the timer permanently', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     const runs = bed.offer(2, 'a', { timeoutMs: 100 }) as [TestRun, TestRun]
     bed.turn(worker)
@@ -461,7 +461,7 @@ describe('Dispatcher: timeouts', () => {
 
 describe('Dispatcher: workers connecting and disconnecting', () => {
   test('each attempt of a disconnected worker is reported as lost once', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     const runs = bed.offer(3, 'a', { timeoutMs: 50 }) as [TestRun, TestRun, TestRun]
     bed.turn(worker)
@@ -476,7 +476,7 @@ describe('Dispatcher: workers connecting and disconnecting', () => {
   })
 
   test('unsent runs of a disconnected worker are returned as unstarted', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     bed.claimsAtOnce = true
     bed.offer(1, 'a')
@@ -487,7 +487,7 @@ describe('Dispatcher: workers connecting and disconnecting', () => {
   })
 
   test('the lost callback may abort another attempt of the same worker', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     const runs = bed.offer(3, 'a') as [TestRun, TestRun, TestRun]
     bed.turn(worker)
@@ -500,7 +500,7 @@ describe('Dispatcher: workers connecting and disconnecting', () => {
   })
 
   test('a lost run can be offered again immediately and goes to the next worker', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     bed.offer(2, 'a')
     bed.turn(worker)
@@ -510,7 +510,7 @@ describe('Dispatcher: workers connecting and disconnecting', () => {
   })
 
   test('reports once when a handler has no worker, and once when a worker returns', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const spell = () => bed.calls.splice(0).filter(([what]) => what.startsWith('no worker'))
     bed.offer(2, 'a')
     expect(spell()).toEqual([])
@@ -531,7 +531,7 @@ describe('Dispatcher: workers connecting and disconnecting', () => {
   })
 
   test('reports a returning worker once and resumes dispatching', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     bed.offer(1, 'a')
     bed.dispatcher.flush()
     const worker = bed.worker({ a: 10 })
@@ -546,7 +546,7 @@ describe('Dispatcher: workers connecting and disconnecting', () => {
   })
 
   test('a worker without credit is not reported as missing', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 0 })
     bed.offer(1, 'a')
     expect(bed.turn(worker)).toEqual([])
@@ -554,7 +554,7 @@ describe('Dispatcher: workers connecting and disconnecting', () => {
   })
 
   test('a missing worker is reported again after the queue has emptied and refilled', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const [run] = bed.offer(1, 'a') as [TestRun]
     bed.dispatcher.flush()
     bed.dispatcher.withdraw(run)
@@ -569,7 +569,7 @@ describe('Dispatcher: workers connecting and disconnecting', () => {
   })
 
   test('runs held outside the queue count as waiting until released', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const { dispatcher } = bed
     const without = () => dispatcher.counts().withoutWorker
     dispatcher.hold('a')
@@ -577,9 +577,9 @@ describe('Dispatcher: workers connecting and disconnecting', () => {
     dispatcher.flush()
     bed.offer(1, 'a')
     dispatcher.flush()
-    expect([without(), dispatcher.isServed('a')]).toEqual([[{ name: 'a', waiting: 3 }], false])
+    expect([without(), dispatcher.hasWorker('a')]).toEqual([[{ name: 'a', waiting: 3 }], false])
     const worker = bed.worker({ a: 10 })
-    expect([without(), dispatcher.isServed('a')]).toEqual([[], true])
+    expect([without(), dispatcher.hasWorker('a')]).toEqual([[], true])
     expect(bed.turn(worker)).toEqual(['a1'])
     worker.close()
     dispatcher.flush()
@@ -597,7 +597,7 @@ describe('Dispatcher: workers connecting and disconnecting', () => {
 
 describe('Dispatcher: local and remote workers', () => {
   test('local workers have priority, and remote workers share the rest round-robin', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const remote = [bed.worker({ a: 10 }, 10, true), bed.worker({ a: 10 }, 10, true)] as const
     const local = bed.worker({ a: 3 })
     bed.offer(5, 'a')
@@ -610,7 +610,7 @@ describe('Dispatcher: local and remote workers', () => {
   })
 
   test('a forwarded run waits for a local worker without blocking runs for remote workers', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const local = bed.worker({ a: 1 })
     const remote = bed.worker({ a: 10 }, 10, true)
     bed.offer(1, 'a')
@@ -628,7 +628,7 @@ describe('Dispatcher: local and remote workers', () => {
   })
 
   test('a remote handler counts as missing while it is gone, but not while it is busy', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const remote = bed.worker({ a: 0 }, 10, true)
     bed.offer(2, 'a')
     expect(bed.turn(remote)).toEqual([])
@@ -645,7 +645,7 @@ describe('Dispatcher: local and remote workers', () => {
   })
 
   test('a removed handler gets no new runs but may still report outcomes', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 5 })
     const [run] = bed.offer(1, 'a') as [TestRun]
     bed.turn(worker)
@@ -658,18 +658,18 @@ describe('Dispatcher: local and remote workers', () => {
   })
 
   test('a `lost` outcome affects only that attempt', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const remote = bed.worker({ a: 5 }, 5, true)
     const [first] = bed.offer(2, 'a') as [TestRun]
     bed.turn(remote)
     remote.outcome(first.handle, 'lost')
     expect(ends(bed.calls)).toEqual(['lost a1'])
-    expect(remote.connection.room).toBe(4)
+    expect(remote.connection.freeCapacity).toBe(4)
     expect(bed.dispatcher.runningRuns().map(({ id }) => id)).toEqual(['a2'])
   })
 
   test('local capacity excludes remote workers', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     bed.worker({ a: 10, b: 2 }, 100, true)
     const [one, two] = [bed.worker({ a: 3 }, 2), bed.worker({ a: 4, c: 1 })]
     bed.offer(3, 'a')
@@ -678,7 +678,7 @@ describe('Dispatcher: local and remote workers', () => {
       a: { window: 7, used: 3, version: 1, number: 1 },
       c: { window: 1, used: 0, version: 1, number: 1 },
     })
-    expect(bed.dispatcher.workers.localRoom).toBe(999)
+    expect(bed.dispatcher.workers.localFreeCapacity).toBe(999)
     one.take()
     expect(two.take()).toHaveLength(1)
     // This worker holds two runs and closes its window. Those runs must not count against the other worker's window.
@@ -689,13 +689,13 @@ describe('Dispatcher: local and remote workers', () => {
       version: 1,
       number: 1,
     })
-    expect(bed.dispatcher.workers.runsLocally('b')).toBe(false)
+    expect(bed.dispatcher.workers.hasLocalHandler('b')).toBe(false)
   })
 })
 
 describe('WorkerConnection: misbehaving workers', () => {
   test('unknown and duplicate outcomes are counted and ignored', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 1 })
     const [run] = bed.offer(2, 'a') as [TestRun]
     bed.turn(worker)
@@ -706,11 +706,11 @@ describe('WorkerConnection: misbehaving workers', () => {
     expect(ends(bed.calls)).toEqual(['completed a1'])
     expect(worker.connection.strayCount).toBe(2)
     expect(bed.turn(worker)).toEqual(['a2'])
-    expect(worker.connection.room).toBe(999)
+    expect(worker.connection.freeCapacity).toBe(999)
   })
 
   test('ignores messages about an attempt that is unsent or belongs to another worker', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 1 })
     const other = bed.worker({ b: 1 })
     const [run] = bed.offer(1, 'a', { timeoutMs: 10 }) as [TestRun]
@@ -729,7 +729,7 @@ describe('WorkerConnection: misbehaving workers', () => {
   })
 
   test('does not consume messages outside the worker protocol', () => {
-    const { connection } = new TestBed().worker({})
+    const { connection } = new DispatcherFixture().worker({})
     const reader = new ByteReader(Uint8Array.of(1, 2, 3))
     expect(connection.handleMessage(MESSAGE.schedule, reader)).toBe(false)
     expect(connection.handleMessage(200, reader)).toBe(false)
@@ -750,25 +750,25 @@ describe('WorkerConnection: misbehaving workers', () => {
     ['no events flag', { window: 1, handlers: [] }],
   ]
   test.each(hellos)('rejects a hello with %s', (_, hello) => {
-    const { connection } = new TestBed().worker({})
+    const { connection } = new DispatcherFixture().worker({})
     expect(() => say(connection, MESSAGE.hello, out => out.utf8(JSON.stringify(hello)))).toThrow(CorruptBytes)
   })
 
   test('rejects a hello that is not JSON or reorders handlers', () => {
-    const worker = new TestBed().worker({ a: 1, b: 1 })
+    const worker = new DispatcherFixture().worker({ a: 1, b: 1 })
     expect(() => say(worker.connection, MESSAGE.hello, out => out.utf8('{'))).toThrow(CorruptBytes)
     expect(() => worker.hello({ b: 1 })).toThrow('moves handler "b"')
   })
 
   test('clamps windows', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 2 ** 50 }, 2 ** 50)
-    expect(worker.connection.room).toBe(100_000)
+    expect(worker.connection.freeCapacity).toBe(100_000)
     expect(worker.connection.credits.get('a')?.window).toBe(100_000)
   })
 
   test('rejects truncated messages, oversized messages and invalid timestamps', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 1 })
     const [run] = bed.offer(1, 'a') as [TestRun]
     bed.turn(worker)
@@ -792,7 +792,7 @@ function say(connection: FakeWorker['connection'], type: number, write: (out: By
 
 describe('Dispatcher: workers that a handler can crash', () => {
   test('a crash loses only started attempts and reports its cause', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     worker.hello({ a: 10 }, 1000, { tellsStarts: true })
     const runs = bed.offer(3, 'a') as [TestRun, TestRun, TestRun]
@@ -803,7 +803,7 @@ describe('Dispatcher: workers that a handler can crash', () => {
   })
 
   test('a worker is terminated when an aborted run outlasts its grace period', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     worker.hello({ a: 10 }, 1000, { tellsStarts: true, graceMs: 500 })
     let stuck = 0
@@ -833,7 +833,7 @@ describe('Dispatcher: workers that a handler can crash', () => {
   })
 
   test('a worker without a grace period is never terminated', () => {
-    const bed = new TestBed()
+    const bed = new DispatcherFixture()
     const worker = bed.worker({ a: 10 })
     worker.connection.onStuck = () => expect.fail('it was to be ended')
     const [run] = bed.offer(1, 'a') as [TestRun]

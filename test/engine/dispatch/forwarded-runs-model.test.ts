@@ -52,12 +52,12 @@ class Ledger {
     }
     for (const { id } of this.third.held.values()) expect(id, 'no run is handed on').toMatch(/^other/)
     for (const worker of helperWorkers) {
-      for (const [name, { taken }] of worker.connection.credits) {
+      for (const [name, { usage: taken }] of worker.connection.credits) {
         const held = [...worker.held.values()].filter(each => each.name === name).length
         expect(taken.used, `credit for ${name}`).toBeGreaterThanOrEqual(held)
       }
     }
-    for (const { taken, window, isGone } of this.world.connection?.credits.values() ?? []) {
+    for (const { usage: taken, window, isGone } of this.world.connection?.credits.values() ?? []) {
       expect(taken.used).toBeGreaterThanOrEqual(0)
       expect(window).toBeLessThanOrEqual(6)
       if (isGone) expect(window).toBe(0)
@@ -266,7 +266,7 @@ function drain(ledger: Ledger): void {
     expect(connection.attempts.size).toBe(0)
     expect(connection.inFlightBytes).toBe(0)
     expect(connection.strayCount, 'nothing was said twice').toBe(0)
-    for (const { taken } of connection.credits.values()) expect(taken.used).toBe(0)
+    for (const { usage: taken } of connection.credits.values()) expect(taken.used).toBe(0)
   }
   for (const bed of [owner, helper]) {
     expect(bed.dispatcher.counts()).toEqual({ queued: 0, running: 0, withoutWorker: [] })
@@ -279,7 +279,7 @@ function drain(ledger: Ledger): void {
 /** Checks that the last announced windows match the current load. */
 function checkWindows({ helper, connection, windows }: ForwardingWorld): void {
   for (const [name, { window, used }] of helper.dispatcher.workers.localLoads()) {
-    const held = connection?.credits.get(name)?.taken.used ?? 0
+    const held = connection?.credits.get(name)?.usage.used ?? 0
     const load = { window, used, waiting: helper.dispatcher.waiting(name), held }
     const announced = windows[name]
     // A closing engine announces a window of zero.

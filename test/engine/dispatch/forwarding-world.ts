@@ -22,11 +22,11 @@ import {
   readOutcome,
   readRun,
 } from '../../../src/model/wire/worker-protocol.ts'
-import { type FakeWorker, TestBed, type TestRun } from './test-bed.ts'
+import { DispatcherFixture, type FakeWorker, type TestRun } from './test-bed.ts'
 
 export class ForwardingWorld {
-  readonly owner: TestBed
-  readonly helper: TestBed
+  readonly owner: DispatcherFixture
+  readonly helper: DispatcherFixture
   readonly forwardedRuns: ForwardedRuns
   readonly link: LinkWorker
   /** The owner's end of the link, or undefined while disconnected. */
@@ -51,7 +51,7 @@ export class ForwardingWorld {
     ownerHost: Partial<DispatcherHost<TestRun>> = {},
     { queueMax = 100_000 }: { readonly queueMax?: number } = {},
   ) {
-    this.owner = new TestBed({}, ownerHost)
+    this.owner = new DispatcherFixture({}, ownerHost)
     this.owner.claimsAtOnce = true
     this.forwardedRuns = new ForwardedRuns(
       { windowMax: 256, announceMs: 50, ...options },
@@ -62,7 +62,7 @@ export class ForwardingWorld {
         requestTurnEnd: () => void this.stirs++,
       },
     )
-    this.helper = new TestBed(
+    this.helper = new DispatcherFixture(
       { queueMax },
       {},
       { forwarded: this.forwardedRuns as unknown as DispatcherHost<TestRun> },
@@ -70,7 +70,7 @@ export class ForwardingWorld {
     this.link = this.forwardedRuns.link('owner')
   }
 
-  #timer(ms: number, callback: () => void): ReturnType<TestBed['clock']['setTimer']> {
+  #timer(ms: number, callback: () => void): ReturnType<DispatcherFixture['clock']['setTimer']> {
     return this.helper.clock.setTimer(ms, () => {
       callback()
       this.helperTurn()
@@ -113,7 +113,7 @@ export class ForwardingWorld {
   }
 
   helperTurn(): void {
-    this.forwardedRuns.settle()
+    this.forwardedRuns.returnUnservedRuns()
     this.helper.dispatcher.flush()
     this.forwardedRuns.flush()
     for (const worker of this.helperWorkers) worker.take()

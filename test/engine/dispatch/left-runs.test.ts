@@ -7,9 +7,9 @@ import {
   ABORT_REASONS,
   attemptName,
   type Hello,
-  LEAVES,
   type OutcomeMessage,
   readOutcome,
+  SHUTDOWN_HANDLE,
   writeRun,
 } from '../../../src/model/wire/worker-protocol.ts'
 import { ForwardingWorld } from './forwarding-world.ts'
@@ -39,7 +39,7 @@ class Place {
 
   leave(): void {
     this.#say(MESSAGE.abort, out => {
-      out.varuint(LEAVES)
+      out.varuint(SHUTDOWN_HANDLE)
       out.u8(ABORT_REASONS.indexOf('elsewhere'))
     })
   }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { LOWER_EVERY, RunQueue } from '../../../src/engine/dispatch/run-queue.ts'
+import { LOW_PRIORITY_INTERVAL, RunQueue } from '../../../src/engine/dispatch/run-queue.ts'
 import { TestRun } from './test-bed.ts'
 
 function queued(queue: RunQueue<TestRun>, handle: number, priority = 0, isForwarded = false): TestRun {
@@ -108,7 +108,7 @@ test('a tenant that is not admitted is checked once and skipped until it is resu
   const next = (): string | undefined => queue.shift(admit)?.id
   expect([next(), next(), next(), next()]).toEqual(['y2', 'y3', undefined, undefined])
   expect(asked).toEqual(['x', 'y', 'y'])
-  queue.bringBack('x')
+  queue.unthrottle('x')
   expect([queue.shift()?.id, queue.shift()?.id, queue.shift()]).toEqual(['x0', 'x1', undefined])
   expect(queue.length).toBe(0)
 })
@@ -117,10 +117,10 @@ test('a stream of high-priority runs does not starve lower priorities', () => {
   const queue = new RunQueue<TestRun>('a')
   for (let handle = 1; handle <= 3; handle++) queued(queue, handle, -handle)
   const taken: number[] = []
-  for (let handle = 10; handle < 10 + 3 * LOWER_EVERY; handle++) {
+  for (let handle = 10; handle < 10 + 3 * LOW_PRIORITY_INTERVAL; handle++) {
     queued(queue, handle, 5)
     taken.push(queue.shift()?.priority as number)
   }
   expect(taken.filter(priority => priority !== 5)).toEqual([-1, -2, -3])
-  expect(taken.slice(0, LOWER_EVERY - 1).every(priority => priority === 5)).toBe(true)
+  expect(taken.slice(0, LOW_PRIORITY_INTERVAL - 1).every(priority => priority === 5)).toBe(true)
 })

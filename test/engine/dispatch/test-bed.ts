@@ -2,9 +2,9 @@
 
 import { Dispatcher } from '../../../src/engine/dispatch/dispatcher.ts'
 import type {
-  ClaimAnswer,
   DispatcherHost,
   DueRun,
+  GateDecision,
   OwnRunsHost,
   RunGate,
 } from '../../../src/engine/dispatch/due-run.ts'
@@ -46,7 +46,7 @@ export class TestRun implements DueRun {
   place: DueRun['place'] = 'idle'
   handle = 0
   queue: DueRun['queue'] = undefined
-  queuedFor: string | undefined = undefined
+  queuedTenant: string | undefined = undefined
 
   constructor(id: string, name: string, options: RunOptions) {
     this.id = id
@@ -65,7 +65,7 @@ export class TestRun implements DueRun {
 export class LimitGate implements RunGate<TestRun> {
   readonly running = new Set<TestRun>()
   readonly #max: number
-  #waiting: Array<{ readonly run: TestRun; readonly answer: (go: ClaimAnswer) => void }> = []
+  #waiting: Array<{ readonly run: TestRun; readonly answer: (go: GateDecision) => void }> = []
 
   constructor(max: number) {
     this.#max = max
@@ -75,11 +75,11 @@ export class LimitGate implements RunGate<TestRun> {
     return this.#waiting.length
   }
 
-  wants(run: TestRun): boolean {
+  appliesTo(run: TestRun): boolean {
     return run.isLimited
   }
 
-  enter(run: TestRun, answer: (go: ClaimAnswer) => void): void {
+  enter(run: TestRun, answer: (go: GateDecision) => void): void {
     if (this.running.has(run) || this.running.size < this.#max) {
       this.running.add(run)
       return answer(true)
@@ -103,7 +103,7 @@ type Claim = (run: TestRun, done: (go: boolean) => void) => void
 /** A recorded host callback and its run ID. */
 export type HostCall = [what: string, run: string]
 
-export class TestBed {
+export class DispatcherFixture {
   readonly clock = new ManualClock()
   readonly calls: HostCall[] = []
   /** Callbacks of pending claims, oldest first. */
@@ -126,7 +126,7 @@ export class TestBed {
     const { claim = (_, done) => (this.claimsAtOnce ? done(true) : this.claims.push(done)) } = parts
     this.limit = new LimitGate(limit)
     this.host = { ...this.#host(), ...host }
-    const claims: RunGate<TestRun> = { wants: run => run.strict, enter: claim, leave: () => undefined }
+    const claims: RunGate<TestRun> = { appliesTo: run => run.strict, enter: claim, leave: () => undefined }
     this.dispatcher = new Dispatcher(
       { clock: this.clock },
       { queueMax, inFlightBytesMax },
@@ -134,7 +134,7 @@ export class TestBed {
         own: this.host,
         forwarded: parts.forwarded ?? this.host,
         gates: [this.limit, claims],
-        refused: run => void this.refused.push(run.id),
+        onRejected: run => void this.refused.push(run.id),
       },
     )
   }
@@ -183,7 +183,7 @@ export class TestBed {
       lateEnd: (_, label, __, outcome) => void this.calls.push([`late ${outcome?.kind ?? 'gone'}`, label]),
       progress: (run, json) => tell(`progress ${json}`, run),
       log: (run, json) => tell(`log ${json}`, run),
-      said: (run, bytes) => tell(`steps of ${bytes.length} bytes`, run),
+      onStepMessage: (run, bytes) => tell(`steps of ${bytes.length} bytes`, run),
       noWorker: (name, waiting) => void this.calls.push([`no worker ${waiting}`, name]),
     }
   }

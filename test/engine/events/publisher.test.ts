@@ -67,21 +67,21 @@ const numbers = () => sent.map(({ first, events }) => [first, events.length])
 test('run events are produced only while they have a subscriber', () => {
   const mail = recordOf('mail')
   expect(eventPublisher.wants('mail')).toBe(false)
-  eventPublisher.heard('events', true)
+  eventPublisher.setSubscribed('events', true)
   expect([areWatched, eventPublisher.wants('mail')]).toEqual([false, false])
-  eventPublisher.heard('runs/mail', true)
+  eventPublisher.setSubscribed('runs/mail', true)
   expect([areWatched, eventPublisher.wants('mail'), eventPublisher.wants('other')]).toEqual([
     true,
     true,
     false,
   ])
-  eventPublisher.heard('runs/mail', false)
+  eventPublisher.setSubscribed('runs/mail', false)
   expect(areWatched).toBe(false)
   expect(mail.id).toBe('of-mail')
 })
 
 test('sends the first event immediately, then about twenty batches per second', async () => {
-  eventPublisher.heard('runs', true)
+  eventPublisher.setSubscribed('runs', true)
   const mail = recordOf('mail', ['eu'])
   start(mail)
   await clock.advanceBy(1)
@@ -103,7 +103,7 @@ test('sends the first event immediately, then about twenty batches per second', 
 })
 
 test('drops excess events and reveals the gap in the sequence numbers, even if no event follows', async () => {
-  eventPublisher.heard('runs', true)
+  eventPublisher.setSubscribed('runs', true)
   start(recordOf('mail'), 10_000)
   await clock.advanceBy(200)
   const [all, rest] = sent
@@ -116,8 +116,8 @@ test('drops excess events and reveals the gap in the sequence numbers, even if n
 })
 
 test('a busy handler does not cause drops for subscribers of another handler', async () => {
-  eventPublisher.heard('runs', true)
-  eventPublisher.heard('runs/mail', true)
+  eventPublisher.setSubscribed('runs', true)
+  eventPublisher.setSubscribed('runs/mail', true)
   start(recordOf('bulk'), 5000)
   start(recordOf('mail'), 3)
   await clock.advanceBy(200)
@@ -128,12 +128,12 @@ test('a busy handler does not cause drops for subscribers of another handler', a
 })
 
 test('a period without subscribers leaves a gap in the sequence numbers', async () => {
-  eventPublisher.heard('runs', true)
+  eventPublisher.setSubscribed('runs', true)
   start(recordOf('mail'))
   await clock.advanceBy(100)
-  eventPublisher.heard('runs', false)
-  eventPublisher.heard('runs', true)
-  eventPublisher.heard('runs', true)
+  eventPublisher.setSubscribed('runs', false)
+  eventPublisher.setSubscribed('runs', true)
+  eventPublisher.setSubscribed('runs', true)
   start(recordOf('mail'))
   await clock.advanceBy(100)
   expect(numbers()).toEqual([

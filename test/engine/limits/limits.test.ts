@@ -22,7 +22,7 @@ function nodeWith(mesh?: LimitsMesh) {
 
 test('a standalone node grants itself permits up to the limit and has no timers when idle', () => {
   const { clock, limits, start } = nodeWith()
-  limits.state('work', { all: { concurrency: 2 } })
+  limits.setLimit('work', { all: { concurrency: 2 } })
   expect(start()).toBe(false)
   clock.advance(1)
   const permits = [1, 2].map(() => {
@@ -30,31 +30,31 @@ test('a standalone node grants itself permits up to the limit and has no timers 
     return limits.take()
   })
   expect(start()).toBe(false)
-  expect(limits.waitsFor('work', undefined)).toBe(
+  expect(limits.blockedReason('work', undefined)).toBe(
     'is waiting for the concurrency limit of handler "work": 2 of 2 slots are in use',
   )
-  permits[0]?.give()
+  permits[0]?.release()
   clock.advance(1)
   expect(start()).toBe(true)
-  limits.take().give()
-  permits[1]?.give()
+  limits.take().release()
+  permits[1]?.release()
   clock.advance(60_000)
   expect(clock.pending).toBe(0)
 })
 
 test('a stricter limit applies as soon as it is received', () => {
   const { clock, limits, start } = nodeWith()
-  limits.state('work', { all: { concurrency: 5 } })
+  limits.setLimit('work', { all: { concurrency: 5 } })
   start()
   clock.advance(1)
   const permits = [1, 2, 3].map(() => start() && limits.take())
-  limits.state('work', { all: { concurrency: 1 } })
+  limits.setLimit('work', { all: { concurrency: 1 } })
   clock.advance(500)
   expect(start()).toBe(false)
-  for (const permit of permits.slice(1)) if (permit) permit.give()
+  for (const permit of permits.slice(1)) if (permit) permit.release()
   clock.advance(500)
   expect(start()).toBe(false)
-  limits.state('work', undefined)
+  limits.setLimit('work', undefined)
   expect(start()).toBe(true)
 })
 
@@ -65,7 +65,7 @@ test('every permit that arrives after demand has ended is returned', () => {
   const mesh: LimitsMesh = {
     ...{ self: 'here', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'keeper' },
     nodes: () => ['here', 'keeper'].map(node => ({ node, isLive: true })),
-    say: (_, { asks }, done) => {
+    send: (_, { asks }, done) => {
       for (const ask of asks) if (ask.held === 0) seen.push(ask.seen)
       done({})
     },
@@ -73,7 +73,7 @@ test('every permit that arrives after demand has ended is returned', () => {
   const { clock, limits } = nodeWith(mesh)
   for (const n of [7, 8]) {
     const grant = { handler: 'work', n, quota: 1, starts: 0, at: 0, taken: 1 }
-    limits.hear({ method: 'permits', from: 'keeper', asks: [], grants: [grant] })
+    limits.receive({ method: 'permits', from: 'keeper', asks: [], grants: [grant] })
     clock.advance(1)
   }
   clock.advance(60_000)
@@ -109,15 +109,15 @@ test.each([
     start()
     clock.advance(1)
     let count = 0
-    for (; count < 5 && start(); count++) limits.take().give()
+    for (; count < 5 && start(); count++) limits.take().release()
     return count
   }
-  limits.state('work', limit)
+  limits.setLimit('work', limit)
   expect(startAll()).toBe(5)
   if (ms > 0) clock.advance(ms)
-  limits.state('work', undefined)
+  limits.setLimit('work', undefined)
   clock.advance(60_000)
-  limits.state('work', limit)
+  limits.setLimit('work', limit)
   expect(startAll()).toBe(0)
   clock.advance(3_530_000)
   expect(startAll()).toBe(0)
@@ -130,7 +130,7 @@ function ratedNode(max: number) {
   const mesh: LimitsMesh = {
     ...{ self: 'here', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'here' },
     nodes: () => [{ node: 'here', isLive: true, start }],
-    say: () => undefined,
+    send: () => undefined,
   }
   let start = 'first'
   const { clock, limits } = nodeWith(mesh)
@@ -144,15 +144,15 @@ function ratedNode(max: number) {
     admit(waiting)
     clock.advance(1)
     let count = 0
-    for (; count < most && admit(waiting); count++) limits.take().give()
+    for (; count < most && admit(waiting); count++) limits.take().release()
     return count
   }
   const restartWorker = (): void => {
-    limits.state('work', undefined)
+    limits.setLimit('work', undefined)
     clock.advance(60_000)
-    limits.state('work', limit)
+    limits.setLimit('work', limit)
   }
-  limits.state('work', limit)
+  limits.setLimit('work', limit)
   const hearAnew = (): void => {
     start = 'second'
     clock.advance(20_000)
@@ -181,7 +181,7 @@ test('a node resends the starts from before a worker restart to the coordinator'
 test('a rate limit removed while runs wait leaves no timers after its period', () => {
   const { clock, limits, run } = ratedNode(2)
   expect(run(5)).toBe(2)
-  limits.state('work', undefined)
+  limits.setLimit('work', undefined)
   clock.advance(3_700_000)
   expect(clock.pending).toBe(0)
 })

@@ -1,24 +1,24 @@
 import { expect, test } from 'vitest'
-import { PermitKeeper } from '../../../src/engine/limits/permit-keeper.ts'
+import { PermitCoordinator } from '../../../src/engine/limits/permit-keeper.ts'
 import { PermitPool } from '../../../src/engine/limits/permit-pool.ts'
-import type { PermitAsk } from '../../../src/model/wire/limits.ts'
+import type { QuotaRequest } from '../../../src/model/wire/limits.ts'
 
 const LEASE_MS = 2000
 
-const ask = (held: number, wants: number, at: number): PermitAsk => ({
+const ask = (held: number, wants: number, at: number): QuotaRequest => ({
   ...{ handler: 'work', bound: { concurrency: 2 }, held, wants, starts: 0, back: 0, seen: 0, at },
 })
 
 test('the permits of a restarted node are released when their lease expires', () => {
   let number = 0
   const pool = new PermitPool({ handler: 'work' }, () => ++number)
-  pool.hear('a', ask(0, 2, 0), 0)
+  pool.receiveRequest('a', ask(0, 2, 0), 0)
   pool.balance(0)
-  pool.tell()
+  pool.takeGrants()
   expect(pool.taken).toBe(2)
   // The node stays live but silent, because its new process needs no permits yet.
   expect(pool.expire(LEASE_MS + 1, LEASE_MS, () => true)).toBe(false)
-  pool.ended('a')
+  pool.markRestarted('a')
   expect(pool.expire(LEASE_MS, LEASE_MS, () => true)).toBe(false)
   expect(pool.expire(LEASE_MS + 1, LEASE_MS, () => true)).toBe(true)
   expect(pool.taken).toBe(0)
@@ -27,12 +27,12 @@ test('the permits of a restarted node are released when their lease expires', ()
 /** Creates a coordinator that has recorded one start under a limit of ten per hour. */
 function keeperWithStart(isAlone: boolean) {
   const time = { now: 0 }
-  const keeper = new PermitKeeper({
-    ...{ now: () => time.now, ownedSince: () => undefined, isAlone: () => isAlone },
-    ...{ refusal: () => undefined, isLive: () => false, isUncounted: () => false },
+  const keeper = new PermitCoordinator({
+    ...{ now: () => time.now, ownedSince: () => undefined, isOnlyNode: () => isAlone },
+    ...{ noMajorityReason: () => undefined, isLive: () => false, isUncounted: () => false },
   })
   const bound = { rate: { max: 10, periodMs: 3_600_000 } }
-  keeper.hear('a', { ...ask(0, 0, 0), bound, pending: 0, life: 1, recent: [[0, 1]] })
+  keeper.receiveRequest('a', { ...ask(0, 0, 0), bound, pending: 0, life: 1, recent: [[0, 1]] })
   keeper.flush()
   return { keeper, time }
 }
@@ -44,8 +44,8 @@ test('a node that is about to become coordinator retains the starts reported to 
 
 test('a standalone coordinator discards a limit after its period', () => {
   const { keeper, time } = keeperWithStart(true)
-  expect(keeper.hasNews).toBe(true)
+  expect(keeper.hasUnsharedStarts).toBe(true)
   time.now = 2 * 3_600_000
   keeper.sweep()
-  expect([keeper.isIdle, keeper.hasNews]).toEqual([true, false])
+  expect([keeper.isIdle, keeper.hasUnsharedStarts]).toEqual([true, false])
 })

@@ -14,7 +14,7 @@ function bridgedMesh(limit) {
       ownerOf: () => self,
       reunitedAt: Number.NEGATIVE_INFINITY,
       nodes: () => names.map(node => ({ node, isLive: node === self || [node, self].includes('bridge') })),
-      say: (to, request, done) => clock.setTimer(5, () => done(nodes[to].hear(request))),
+      send: (to, request, done) => clock.setTimer(5, () => done(nodes[to].receive(request))),
     }
     nodes[self] = new Limits({
       clock,
@@ -22,7 +22,7 @@ function bridgedMesh(limit) {
       ready: () => undefined,
       requestTurnEnd: () => clock.defer(() => nodes[self].flush()),
     })
-    nodes[self].state('work', { all: limit })
+    nodes[self].setLimit('work', { all: limit })
     if (self !== 'bridge') nodes[self].ownershipChanged([0], new Set())
   }
   clock.advance(60_000)

@@ -192,7 +192,7 @@ export class LimitWorld {
       get reunitedAt() {
         return node.reunitedAt
       },
-      say: (to, request, done) => this.#say(node, life, to, request, done),
+      send: (to, request, done) => this.#say(node, life, to, request, done),
     }
     const limits = new Limits({
       clock: this.clock,
@@ -200,7 +200,7 @@ export class LimitWorld {
       ready: () => this.#requestTurnEnd(node),
       requestTurnEnd: () => this.#requestTurnEnd(node),
     })
-    limits.state('work', this.#options.limit)
+    limits.setLimit('work', this.#options.limit)
     return limits
   }
 
@@ -209,7 +209,7 @@ export class LimitWorld {
     life: number,
     to: string,
     request: PermitsRequest,
-    done: Parameters<LimitsMesh['say']>[2],
+    done: Parameters<LimitsMesh['send']>[2],
   ): void {
     const target = this.nodes.find(({ name }) => name === to) as ModelNode
     const targetLife = target.life
@@ -227,7 +227,7 @@ export class LimitWorld {
     this.#arrivals.set(pair, now + delayMs)
     this.clock.setTimer(delayMs, () => {
       const hasCome = isThere()
-      const response = hasCome ? target.limits.hear(JSON.parse(text) as PermitsRequest) : undefined
+      const response = hasCome ? target.limits.receive(JSON.parse(text) as PermitsRequest) : undefined
       this.clock.setTimer(hasCome ? delayMs : 1000, () => {
         if (node.isUp && node.life === life) done(isThere() ? response : undefined)
       })
@@ -270,7 +270,7 @@ export class LimitWorld {
       this.clock.setTimer(this.between(min, max), () => {
         if (node.life !== life || !node.running.delete(run)) return
         this.ended++
-        permit.give()
+        permit.release()
       })
     }
     if (delayMax === 0) begin()

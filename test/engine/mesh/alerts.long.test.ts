@@ -7,9 +7,9 @@ import { type AlertOptions, alertOf } from '../../../src/engine/alerts/options.t
 import { CarillonError } from '../../../src/errors.ts'
 import type { Alert, AlertMessage } from '../../../src/model/task/alert.ts'
 import type { Store } from '../../../src/ports/store.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 const sent: Array<AlertMessage & { readonly by: number }> = []
 
 afterEach(async () => {
@@ -18,14 +18,14 @@ afterEach(async () => {
   sent.length = 0
 })
 
-type Deliver = (node: BedNode, message: AlertMessage) => Promise<void>
+type Deliver = (node: FixtureNode, message: AlertMessage) => Promise<void>
 
 const noting: Deliver = async (node, message) => {
   sent.push({ ...message, by: node.number })
 }
 
 /** Starts the alert monitor, as the engine thread does. */
-function watch(node: BedNode, deliver = noting): void {
+function watch(node: FixtureNode, deliver = noting): void {
   watchAlerts(node.engine, {
     clock: bed.clock,
     deliver: (_: Alert, message) => deliver(node, message),
@@ -41,14 +41,14 @@ async function founded(options: AlertOptions, deliver?: Deliver): Promise<void> 
 }
 
 async function setAlert(options: AlertOptions): Promise<void> {
-  const { settings } = (bed.nodes[0] as BedNode).api as unknown as LocalNode
+  const { settings } = (bed.nodes[0] as FixtureNode).api as unknown as LocalNode
   await bed.done(settings.update('alerts', 'ops', () => JSON.parse(JSON.stringify(alertOf(options)))))
 }
 
 const kinds = (): string[] => sent.map(({ kind }) => kind)
 
 test('a handler that fails on every node causes one alert, and another after an hour', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('bad', () => {
     throw new Error('no')
   })
@@ -68,11 +68,11 @@ test('a handler that fails on every node causes one alert, and another after an 
 })
 
 test('another node sends the alert if the sender crashes', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('bad', () => {
     throw new Error('no')
   })
-  let first: BedNode | undefined
+  let first: FixtureNode | undefined
   await founded({ url: 'http://127.0.0.1/x', on: ['failed'] }, async (node, message) => {
     if (first !== undefined) return noting(node, message)
     first = node
@@ -87,7 +87,7 @@ test('another node sends the alert if the sender crashes', async () => {
 })
 
 test('an alert that one node is not allowed to send is sent by another', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('bad', () => {
     throw new Error('no')
   })
@@ -112,7 +112,7 @@ test('an alert that one node is not allowed to send is sent by another', async (
 })
 
 test('a replica reports a task that its owner does not start', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   await bed.found()
   for (const node of bed.nodes) if (node !== bed.ownerOf('backup')) watch(node)
   await setAlert({ url: 'http://127.0.0.1/x', on: ['never-ran'] })
@@ -127,7 +127,7 @@ test('a replica reports a task that its owner does not start', async () => {
 })
 
 test('a full outage causes one alert that counts the runs caught up', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work')
   await founded({ url: 'http://127.0.0.1/x' })
   const due = { at: bed.clock.now() + 600_000 }
@@ -142,9 +142,9 @@ test('a full outage causes one alert that counts the runs caught up', async () =
 })
 
 test('each side of a partition reports missing replicas at most once', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   await founded({ url: 'http://127.0.0.1/x', on: ['copies'] })
-  const [one, ...others] = bed.nodes as [BedNode, ...BedNode[]]
+  const [one, ...others] = bed.nodes as [FixtureNode, ...FixtureNode[]]
   bed.switch.partition(
     [one.host],
     others.map(({ host }) => host),
@@ -155,7 +155,7 @@ test('each side of a partition reports missing replicas at most once', async () 
 })
 
 test('failures with a common cause produce one alert and one resolution', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   let isDown = false
   bed.handle('sync', () => {
     if (isDown) throw new Error('connect ECONNREFUSED')
@@ -185,7 +185,7 @@ test('failures with a common cause produce one alert and one resolution', async 
 })
 
 test('a new alert reports earlier failures unless the task has since succeeded', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   let isDown = true
   bed.handle('sync', run => {
     if (isDown || run.taskId === 'once') throw new Error('refused')
@@ -205,7 +205,7 @@ test('a new alert reports earlier failures unless the task has since succeeded',
 })
 
 test('a rolling restart causes no alert', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work')
   await founded({ url: 'http://127.0.0.1/x' })
   await bed.call(node => node.schedule({ id: 'often', name: 'work', every: '1s' }))
@@ -222,11 +222,11 @@ test('a rolling restart causes no alert', async () => {
 })
 
 test('a full disk causes an alert and then a resolution', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work')
   await founded({ url: 'http://127.0.0.1/x' })
   await bed.call(node => node.schedule({ id: 'often', name: 'work', every: '1s' }))
-  const [, full] = bed.nodes as [BedNode, BedNode]
+  const [, full] = bed.nodes as [FixtureNode, FixtureNode]
   full.fillDisk(true)
   await bed.advance(90_000)
   expect(sent).toMatchObject([{ kind: 'disk', subject: full.host.name }])
@@ -237,7 +237,7 @@ test('a full disk causes an alert and then a resolution', async () => {
 })
 
 test('full disks on all nodes cause one alert and one resolution', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work')
   await founded({ url: 'http://127.0.0.1/x' })
   await bed.call(node => node.schedule({ id: 'often', name: 'work', every: '1s' }))
@@ -262,7 +262,7 @@ async function restartAll(): Promise<void> {
 const told = (): string[] => sent.map(({ kind, isOver }) => (isOver === true ? `${kind} over` : kind))
 
 test('an alert for a hung run is resolved by a successful run, not by a mesh restart', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   let hangs = false
   bed.handle('backup', () => (hangs ? new Promise(() => undefined) : undefined))
   await founded({ ...ALL, on: ['never-ran'] })
@@ -283,7 +283,7 @@ test('an alert for a hung run is resolved by a successful run, not by a mesh res
 })
 
 test('each reported storage outage is resolved once, even across a mesh restart', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work')
   await founded({ ...ALL, on: ['disk'] })
   await bed.call(node => node.schedule({ id: 'often', name: 'work', every: '5s' }))
@@ -326,7 +326,7 @@ test('a database outage that isolates all nodes is reported once and resolved af
     space: () => store.space(),
     close: () => store.close(),
   })
-  bed = new MeshBed(3, { routed: true, replicas: 1, isAdoptable: true, through })
+  bed = new MeshFixture(3, { routed: true, replicas: 1, isAdoptable: true, through })
   await founded(ALL)
   isAway = true
   const hosts = bed.nodes.map(({ host }) => host)
@@ -343,7 +343,7 @@ test('a database outage that isolates all nodes is reported once and resolved af
 })
 
 test('another node sends the resolution if the sender of the alert has crashed', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   let isDown = true
   bed.handle('sync', () => {
     if (isDown) throw new Error('refused')
@@ -360,7 +360,7 @@ test('another node sends the resolution if the sender of the alert has crashed',
 })
 
 test('a recovered receiver gets the pending alerts in order, except for conditions that have cleared', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   let isAway = true
   let isDown = true
   bed.handle('sync', () => {
@@ -382,7 +382,7 @@ test('a recovered receiver gets the pending alerts in order, except for conditio
 })
 
 test('a slow graceful shutdown causes no alert', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('long', run => new Promise(resolve => run.signal.addEventListener('abort', resolve)))
   await founded(ALL)
   await bed.call(node => node.schedule(Array.from({ length: 9 }, () => ({ name: 'long' }))))
@@ -400,12 +400,12 @@ test('a slow graceful shutdown causes no alert', async () => {
 })
 
 test('an alert sent during shutdown is not sent again', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('bad', () => {
     throw new Error('no')
   })
   bed.handle('long', run => new Promise(resolve => run.signal.addEventListener('abort', resolve)))
-  let first: BedNode | undefined
+  let first: FixtureNode | undefined
   await founded({ command: 'page-ops', on: ['failed'] }, async (node, message) => {
     if (first === undefined && node !== bed.ownerOf('~/alerts-told'))
       throw Object.assign(new Error('not allowed on this node'), { retryable: false })
@@ -424,12 +424,12 @@ test('an alert sent during shutdown is not sent again', async () => {
 })
 
 test('unsent messages stored by an earlier version are not sent unless they are still true', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('backup', () => {
     throw new Error('refused')
   })
   await founded({ ...ALL, on: ['failed', 'never-ran'] })
-  const { settings } = (bed.nodes[0] as BedNode).api as unknown as LocalNode
+  const { settings } = (bed.nodes[0] as FixtureNode).api as unknown as LocalNode
   const at = bed.clock.now() - 60_000
   const known = { at, from: at - 60_000, last: at, label: 'nightly', tries: 1 }
   const stored = {
@@ -443,7 +443,7 @@ test('unsent messages stored by an earlier version are not sent unless they are 
 })
 
 test('rate-limited runs cause no lateness or outage alert, even after a mesh restart', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   await founded(ALL)
   const serve = (): void => {
     for (const { api } of bed.nodes) api.handle('mail', () => undefined, { limit: { rate: '1/s' } })
@@ -459,7 +459,7 @@ test('rate-limited runs cause no lateness or outage alert, even after a mesh res
 })
 
 test('a freeze causes no alert, but a handler that is still missing afterwards does', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work')
   await founded({ url: 'http://127.0.0.1/x' })
   await bed.advance(120_000)
@@ -474,7 +474,7 @@ test('a freeze causes no alert, but a handler that is still missing afterwards d
 })
 
 test('a task is reported late when a dependency fails, unless that dependency completed earlier', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work')
   bed.handle('load', run => {
     if (run.payload === 'bad') throw new Error('no data')
@@ -500,9 +500,9 @@ test('a task is reported late when a dependency fails, unless that dependency co
 })
 
 test('a default alert reports once that a calendar ends within 60 days', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   await founded({ url: 'http://127.0.0.1/x', again: '1m' })
-  const { calendars } = (bed.nodes[0] as BedNode).api as unknown as LocalNode
+  const { calendars } = (bed.nodes[0] as FixtureNode).api as unknown as LocalNode
   const inDays = (days: number): string =>
     new Date(bed.clock.now() + days * 86_400_000).toISOString().slice(0, 10)
   await bed.done(calendars.keep('far', { dates: [inDays(62)], hours: [] }))

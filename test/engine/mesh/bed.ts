@@ -37,11 +37,11 @@ export interface Entered {
 }
 
 interface BedHandler {
-  readonly act: (run: Run, node: BedNode) => unknown
+  readonly act: (run: Run, node: FixtureNode) => unknown
   readonly at: readonly number[] | undefined
 }
 
-export interface MeshBedOptions {
+export interface MeshFixtureOptions {
   /** How long finished records are retained while some replica has not received them. */
   readonly endedKeepMs?: number
   readonly seed?: string
@@ -62,8 +62,8 @@ export interface MeshBedOptions {
   readonly names?: readonly string[]
 }
 
-export class BedNode {
-  readonly #bed: MeshBed
+export class FixtureNode {
+  readonly #bed: MeshFixture
   readonly number: number
   readonly host: SimulatedHost
   disk: SimulatedDisk
@@ -73,7 +73,7 @@ export class BedNode {
   api!: Node
   isUp = false
 
-  constructor(bed: MeshBed, number: number, host: SimulatedHost) {
+  constructor(bed: MeshFixture, number: number, host: SimulatedHost) {
     this.#bed = bed
     this.number = number
     this.host = host
@@ -206,17 +206,17 @@ export class BedNode {
   }
 }
 
-export class MeshBed {
+export class MeshFixture {
   readonly clock = new VirtualClock({ wallMs: BEGAN_AT })
   readonly seed: string
-  readonly options: MeshBedOptions
+  readonly options: MeshFixtureOptions
   readonly switch: SimulatedSwitch
-  readonly nodes: BedNode[] = []
+  readonly nodes: FixtureNode[] = []
   readonly entered: Entered[] = []
   readonly failures: unknown[] = []
   readonly #handlers = new Map<string, BedHandler>()
 
-  constructor(size: number, options: MeshBedOptions = {}) {
+  constructor(size: number, options: MeshFixtureOptions = {}) {
     this.options = options
     this.seed = options.seed ?? 'mesh'
     this.switch = new SimulatedSwitch(
@@ -226,9 +226,9 @@ export class MeshBed {
     for (let i = 0; i < size; i++) this.add()
   }
 
-  add(): BedNode {
+  add(): FixtureNode {
     const number = this.nodes.length
-    const node = new BedNode(this, number, this.switch.host(`n${number}`))
+    const node = new FixtureNode(this, number, this.switch.host(`n${number}`))
     this.nodes.push(node)
     return node
   }
@@ -242,7 +242,7 @@ export class MeshBed {
     this.#handlers.set(name, { act, at })
   }
 
-  handlersOf(node: BedNode): Record<string, Handler> {
+  handlersOf(node: FixtureNode): Record<string, Handler> {
     const handlers: Record<string, Handler> = {}
     for (const [name, { act, at }] of this.#handlers) {
       if (at?.includes(node.number) === false) continue
@@ -268,7 +268,7 @@ export class MeshBed {
     await this.settled()
   }
 
-  async restart(node: BedNode): Promise<void> {
+  async restart(node: FixtureNode): Promise<void> {
     await this.done(node.start({ join: this.nodes.map(({ host }) => host.address) }), 5000)
   }
 
@@ -283,18 +283,18 @@ export class MeshBed {
     expect(isSettled(), 'each range has one owner').toBe(true)
   }
 
-  get up(): BedNode[] {
+  get up(): FixtureNode[] {
     return this.nodes.filter(({ isUp }) => isUp)
   }
 
-  actingFor(range: number): BedNode[] {
+  actingFor(range: number): FixtureNode[] {
     return this.up.filter(node => node.engine.mesh?.ranges.owners.owns(range) === true)
   }
 
-  ownerOf(id: string): BedNode {
+  ownerOf(id: string): FixtureNode {
     const [owner] = this.actingFor(rangeOf(id, RANGES))
     expect(owner, `somebody acts for ${id}`).toBeDefined()
-    return owner as BedNode
+    return owner as FixtureNode
   }
 
   /** Tries the call on each node until one accepts it. */

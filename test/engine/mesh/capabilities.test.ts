@@ -3,36 +3,36 @@
 import { afterEach, expect, test } from 'vitest'
 import type { LocalNode } from '../../../src/api/local-node.ts'
 import { CarillonError } from '../../../src/errors.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
 const UPGRADE_STEP = expect.stringContaining('Upgrade every node to 0.3.0 first, or stop all nodes')
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(() => bed.stop())
 
 /** Starts a mesh with recurring tasks. Returns its first node, which runs the current version and has just restarted. */
-async function meshWith(...others: ReadonlyArray<'0.2.0' | '0.3.0' | 'current'>): Promise<BedNode> {
-  bed = new MeshBed(1 + others.length, { routed: true })
+async function meshWith(...others: ReadonlyArray<'0.2.0' | '0.3.0' | 'current'>): Promise<FixtureNode> {
+  bed = new MeshFixture(1 + others.length, { routed: true })
   bed.handle('work')
   await bed.found()
-  const first = bed.nodes[0] as BedNode
+  const first = bed.nodes[0] as FixtureNode
   for (let i = 0; i < 12; i++) await bed.done(first.api.schedule({ id: `t${i}`, name: 'work', every: '10s' }))
   const current = [first, ...bed.nodes.slice(1).filter((_, i) => others[i] === 'current')]
   for (const node of current) await node.stop()
   for (const [i, version] of others.entries())
-    if (version !== 'current') imitate(bed.nodes[i + 1] as BedNode, version)
+    if (version !== 'current') imitate(bed.nodes[i + 1] as FixtureNode, version)
   for (const node of current) await bed.restart(node)
   await bed.done(first.sleep(60_000), 70_000)
   return first
 }
 
-function imitate({ engine }: BedNode, version: string): void {
+function imitate({ engine }: FixtureNode, version: string): void {
   const { mesh } = engine
   const { calls } = engine.requests
-  const answer = calls.answer.bind(calls)
+  const answer = calls.handle.bind(calls)
   mesh!.capabilities.announced = () => {}
-  calls.answer = async (asker, call, request, round) => {
+  calls.handle = async (asker, call, request, round) => {
     if (request.method === 'clock') return asker.answer(call, { now: bed.clock.now(), group: mesh?.voters })
     if (request.method === 'freeze-state' && version === '0.2.0')
       throw new CarillonError('INVALID', 'unknown method "freeze-state"', { field: 'method' })

@@ -1,22 +1,22 @@
 /** The readiness probe of a node that has restarted. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type BedNode, MeshBed, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, RANGES } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(() => bed.stop())
 
-async function founded(size: number): Promise<[BedNode, BedNode, ...BedNode[]]> {
-  bed = new MeshBed(size, { routed: true })
+async function founded(size: number): Promise<[FixtureNode, FixtureNode, ...FixtureNode[]]> {
+  bed = new MeshFixture(size, { routed: true })
   bed.handle('work')
   await bed.found()
-  return bed.nodes as [BedNode, BedNode]
+  return bed.nodes as [FixtureNode, FixtureNode]
 }
 
-async function untilReady(node: BedNode): Promise<void> {
-  await bed.clock.runUntil(() => node.engine.missing === undefined, 60_000)
-  expect(node.engine.missing).toBeUndefined()
+async function untilReady(node: FixtureNode): Promise<void> {
+  await bed.clock.runUntil(() => node.engine.notReadyReason === undefined, 60_000)
+  expect(node.engine.notReadyReason).toBeUndefined()
 }
 
 test.each(['its disk', 'an empty disk'])(

@@ -1,13 +1,13 @@
 /** Two generations of a parent share their children, so the surviving generation asks for the children's results. */
 
 import { expect, test } from 'vitest'
-import { BEGAN_AT, MeshBed } from './bed.ts'
+import { BEGAN_AT, MeshFixture } from './bed.ts'
 import { idsOf } from './strict-bed.ts'
 
 const IDS = idsOf('batch', 8)
 
 test('a parent ends although its other generation has already retried the failed child', async () => {
-  const bed = new MeshBed(2, { routed: true, replicas: 2 })
+  const bed = new MeshFixture(2, { routed: true, replicas: 2 })
   bed.handle('parent', async run => {
     await run.sleep(run.payload as number)
     await run.all([{ name: 'child', retry: false }])

@@ -1,7 +1,7 @@
 /** A parent retries a failed child while the owner of one of them has not yet seen the latest change. */
 
 import { expect, test } from 'vitest'
-import { EXACTLY_ONCE, StrictBed } from './strict-bed.ts'
+import { EXACTLY_ONCE, StrictFixture } from './strict-bed.ts'
 
 const ONE_ATTEMPT = { retry: { max: 1 } } as const
 
@@ -9,7 +9,7 @@ test.each([0, 100, 200, 300, 400, 500, 600])(
   'a strict child that a user retried is not executed again by its parent (%i ms)',
   async workMs => {
     const charged: string[] = []
-    const bed = await StrictBed.start({
+    const bed = await StrictFixture.start({
       parent: run => run.all([{ name: 'child', ...EXACTLY_ONCE, ...ONE_ATTEMPT }]),
       child: async (run, node) => {
         await run.step('charge', () => void charged.push(run.taskId))
@@ -28,7 +28,7 @@ test.each([0, 100, 200, 300, 400, 500, 600])(
 )
 
 test.each([0, 1, 2])('all children are retried while node %i returns from a partition', async number => {
-  const bed = await StrictBed.start({
+  const bed = await StrictFixture.start({
     parent: run => run.all([{ name: 'child', payload: run.payload, ...ONE_ATTEMPT }]),
     child: async (run, node) => {
       if (run.attempt > 2) return
@@ -62,7 +62,7 @@ test.each([
 ])('the %s of a child at an isolated node reaches a parent that is retrying it', async (end, result) => {
   let child = ''
   let attempt = 0
-  const bed = await StrictBed.start({
+  const bed = await StrictFixture.start({
     parent: run => run.all([{ name: 'child', retry: { max: 2 } }]),
     child: async (run, node) => {
       child ||= run.taskId

@@ -3,8 +3,8 @@
 import { describe, expect, test } from 'vitest'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import type { StrictRanges } from '../../../src/protocols/consensus/strict-ranges.ts'
-import { BEGAN_AT, type BedNode, RANGES } from './bed.ts'
-import { AT_MOST_ONCE, type BedHandlers, EXACTLY_ONCE, idsOf, StrictBed } from './strict-bed.ts'
+import { BEGAN_AT, type FixtureNode, RANGES } from './bed.ts'
+import { AT_MOST_ONCE, EXACTLY_ONCE, type FixtureHandlers, idsOf, StrictFixture } from './strict-bed.ts'
 
 const TASK = { id: 't', name: 'work', ...EXACTLY_ONCE } as const
 const NEIGHBOR = idsOf('n', 200).find(id => rangeOf(id, RANGES) === rangeOf('t', RANGES)) as string
@@ -12,15 +12,15 @@ const NEIGHBOR = idsOf('n', 200).find(id => rangeOf(id, RANGES) === rangeOf('t',
 const TAKEOVER_MS = 20_000
 
 /** Starts a mesh in which `owner` holds the epoch of the task's range. */
-async function start(handlers: BedHandlers) {
-  const bed = await StrictBed.start(handlers)
+async function start(handlers: FixtureHandlers) {
+  const bed = await StrictFixture.start(handlers)
   await bed.done(bed.api.schedule({ ...TASK, id: NEIGHBOR, after: '1 day' }), 10_000)
   const owner = bed.ownerOf('t')
   return { bed, owner, other: bed.othersThan(owner)[0] }
 }
 
 /** Isolates the owner during the task's first attempt. */
-async function isolateDuringAttempt(handlers: BedHandlers) {
+async function isolateDuringAttempt(handlers: FixtureHandlers) {
   const started = await start(handlers)
   const { bed, owner } = started
   await bed.done(owner.api.schedule(TASK))
@@ -110,7 +110,7 @@ describe.each([
 describe('an isolated owner', () => {
   test('does not undo a pause when it receives a retried creation', async () => {
     const { bed, owner, other } = await start({ work: () => undefined })
-    const create = ({ api }: BedNode) =>
+    const create = ({ api }: FixtureNode) =>
       bed.done(api.schedule({ ...TASK, every: '1h' }, { requestId: 'create' }), 60_000)
     bed.isolate(owner)
     await bed.advance(TAKEOVER_MS)
@@ -145,7 +145,7 @@ describe('an isolated owner', () => {
 
   test('adds no run for a trigger that is retried at another node', async () => {
     const { bed, owner, other } = await start({ work: () => undefined })
-    const trigger = ({ api }: BedNode) => bed.done(api.trigger(NEIGHBOR, { requestId: 'bonus' }), 60_000)
+    const trigger = ({ api }: FixtureNode) => bed.done(api.trigger(NEIGHBOR, { requestId: 'bonus' }), 60_000)
     bed.isolate(owner)
     await expect(trigger(owner)).rejects.toMatchObject({ name: 'CarillonError' })
     await bed.advance(10_000)
@@ -181,7 +181,7 @@ test('the first strict task makes its owner acquire the epochs of all its ranges
 })
 
 /** Calls `answered` when Raft has accepted the node's next commit. The node learns of the commit only through `deliver`. */
-function interceptCommit(node: BedNode, answered: (deliver: () => void) => void): void {
+function interceptCommit(node: FixtureNode, answered: (deliver: () => void) => void): void {
   const strict = node.engine.mesh?.ranges.strict as StrictRanges
   const commit = strict.commit.bind(strict)
   strict.commit = request => {
@@ -218,7 +218,7 @@ describe('a committed proposal', () => {
   })
 
   test('creates its task once although two owners publish it', async () => {
-    const bed = await StrictBed.start({ work: () => undefined }, { endedKeepMs: 5000 })
+    const bed = await StrictFixture.start({ work: () => undefined }, { endedKeepMs: 5000 })
     const owner = bed.ownerOf('t')
     interceptCommit(owner, deliver => {
       bed.isolate(owner)

@@ -2,7 +2,7 @@
 
 import { expect, onTestFinished, test } from 'vitest'
 import type { Node } from '../../../src/api/types.ts'
-import { BEGAN_AT, type BedNode, MeshBed } from './bed.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture } from './bed.ts'
 
 type Call = (node: Node, id: string) => Promise<unknown>
 
@@ -31,12 +31,12 @@ const CASES: Record<string, readonly [first: Call[], second: Call[], expected: o
 }
 
 test.each(['changes', 'records'])('cancels and skips survive a merge of %s', async exchanged => {
-  const bed = new MeshBed(2, { routed: true, replicas: 2 })
+  const bed = new MeshFixture(2, { routed: true, replicas: 2 })
   onTestFinished(() => bed.stop())
   bed.handle('work')
   await bed.found()
-  const [one, other] = bed.nodes as [BedNode, BedNode]
-  async function execute({ api }: BedNode, id: string, calls: readonly Call[]): Promise<void> {
+  const [one, other] = bed.nodes as [FixtureNode, FixtureNode]
+  async function execute({ api }: FixtureNode, id: string, calls: readonly Call[]): Promise<void> {
     for (const call of calls) await bed.done(call(api, id), 30_000)
     await bed.advance(100)
   }

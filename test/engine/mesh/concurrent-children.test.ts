@@ -1,14 +1,14 @@
 /** Both sides of a partition create the same child tasks, but only one side starts them. */
 
 import { afterEach, expect, test } from 'vitest'
-import { MeshBed } from './bed.ts'
+import { MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(() => bed.stop())
 
 test.each([0, 1])('replicas converge while children wait that started on side %i', async side => {
-  bed = new MeshBed(2, { routed: true, replicas: 2 })
+  bed = new MeshFixture(2, { routed: true, replicas: 2 })
   const near = bed.nodes[side]!
   const far = bed.nodes[1 - side]!
   const children = Array.from({ length: 8 }, (_, payload) => ({ name: 'child', payload }))
@@ -31,7 +31,7 @@ test.each([0, 1])('replicas converge while children wait that started on side %i
 })
 
 test.each([0, 1])('replicas agree on the node of an attempt if side %i stores a step last', async side => {
-  bed = new MeshBed(2, { routed: true, replicas: 2 })
+  bed = new MeshFixture(2, { routed: true, replicas: 2 })
   const children = Array.from({ length: 8 }, (_, payload) => ({ name: 'child', payload }))
   bed.handle('parent', run => run.all(children))
   bed.handle('child', async (run, node) => {

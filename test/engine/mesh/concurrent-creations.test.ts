@@ -2,24 +2,24 @@
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { Node } from '../../../src/api/types.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(() => bed.stop())
 
 const IDS = Array.from({ length: 32 }, (_, i) => `t${i}`)
 
 /** Calls `act` for each task id at this node. */
-async function forAll<T>({ api }: BedNode, act: (node: Node, id: string) => Promise<T>): Promise<T[]> {
+async function forAll<T>({ api }: FixtureNode, act: (node: Node, id: string) => Promise<T>): Promise<T[]> {
   const results = await bed.done(Promise.all(IDS.map(id => act(api, id))), 30_000)
   await bed.advance(1000)
   return results
 }
 
 /** Starts a mesh, and splits it into sides that can each accept calls. Returns one node of each side. */
-async function split(sideCount: number, sideSize: number): Promise<BedNode[]> {
-  bed = new MeshBed(sideCount * sideSize, { routed: true, replicas: 2 })
+async function split(sideCount: number, sideSize: number): Promise<FixtureNode[]> {
+  bed = new MeshFixture(sideCount * sideSize, { routed: true, replicas: 2 })
   bed.handle('work', (_, node) => node.sleep(bed.entered.length <= 2 * IDS.length ? 600_000 : 10))
   await bed.found()
   const hosts = bed.nodes.map(({ host }) => host)
@@ -37,8 +37,8 @@ async function heal(): Promise<void> {
 
 describe('unfinished triggered runs of a superseded one-off task', () => {
   /** The triggered runs outlast the partition. All later runs are short. */
-  async function triggerAndCreateAgain(): Promise<{ other: BedNode; runIds: string[] }> {
-    const [one, other] = (await split(2, 1)) as [BedNode, BedNode]
+  async function triggerAndCreateAgain(): Promise<{ other: FixtureNode; runIds: string[] }> {
+    const [one, other] = (await split(2, 1)) as [FixtureNode, FixtureNode]
     const create = (node: Node, id: string) =>
       node.schedule({ id, name: 'work', after: '10s' }, { requestId: id })
     const trigger = () => forAll(one, (node, id) => node.trigger(id))
@@ -87,7 +87,7 @@ test.each([
   ['pause', 'paused'],
   ['cancel', 'cancelled'],
 ] as const)('a %s outlasts retried creations on two other sides', async (method, state) => {
-  const [first, ...others] = (await split(3, 2)) as [BedNode, ...BedNode[]]
+  const [first, ...others] = (await split(3, 2)) as [FixtureNode, ...FixtureNode[]]
   const create = (node: Node, id: string) =>
     node.schedule({ id, name: 'work', every: '1d' }, { requestId: id })
   await forAll(first, create)

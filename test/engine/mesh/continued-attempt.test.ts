@@ -1,10 +1,10 @@
 /** An attempt continues on one node after another node has recorded a different state of its run. */
 
 import { expect, test } from 'vitest'
-import { MeshBed } from './bed.ts'
+import { MeshFixture } from './bed.ts'
 
 test('replicas converge while an attempt runs that the other side of a partition took for lost', async () => {
-  const bed = new MeshBed(3)
+  const bed = new MeshFixture(3)
   await bed.found()
   const owner = bed.ownerOf('a')
   let starts = 0

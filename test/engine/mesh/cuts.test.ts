@@ -3,9 +3,9 @@
 import { afterEach, expect, test } from 'vitest'
 import type { Run } from '../../../src/api/handlers/run.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
-import { type BedNode, MeshBed, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, RANGES } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(async () => {
   bed.switch.heal()
@@ -13,7 +13,7 @@ afterEach(async () => {
 })
 
 /** Partitions these nodes from the others in both directions. */
-function cutOff(...nodes: BedNode[]): void {
+function cutOff(...nodes: FixtureNode[]): void {
   const others = bed.nodes.filter(node => !nodes.includes(node))
   bed.switch.partition(
     nodes.map(({ host }) => host),
@@ -22,10 +22,10 @@ function cutOff(...nodes: BedNode[]): void {
 }
 
 test('a non-owner rejects a call and names the owner', async () => {
-  bed = new MeshBed(3)
+  bed = new MeshFixture(3)
   await bed.found()
   const owner = bed.ownerOf('t')
-  const other = bed.nodes.find(node => node !== owner) as BedNode
+  const other = bed.nodes.find(node => node !== owner) as FixtureNode
   const refused = bed.done(other.api.schedule({ name: 'work', id: 't', after: 60_000 }))
   await expect(refused).rejects.toMatchObject({
     code: 'NOT_OWNER',
@@ -36,7 +36,7 @@ test('a non-owner rejects a call and names the owner', async () => {
 })
 
 test('an isolated owner rejects with NOT_DURABLE, and its write survives the partition', async () => {
-  bed = new MeshBed(3)
+  bed = new MeshFixture(3)
   bed.handle('work')
   await bed.found()
   const alone = bed.ownerOf('t')
@@ -56,7 +56,7 @@ test('an isolated owner rejects with NOT_DURABLE, and its write survives the par
 })
 
 test('a message that is sent again after NOT_DURABLE arrives once', async () => {
-  bed = new MeshBed(3)
+  bed = new MeshFixture(3)
   const came: unknown[] = []
   bed.handle('listen', async run => {
     // The handler is replayed after each wait.
@@ -78,12 +78,12 @@ test('a message that is sent again after NOT_DURABLE arrives once', async () => 
 })
 
 test('both sides of a partition may run a task, and replicas converge afterwards', async () => {
-  bed = new MeshBed(5)
+  bed = new MeshFixture(5)
   bed.handle('work')
   await bed.found()
   for (let i = 0; i < 20; i++)
     await bed.call(node => node.schedule({ name: 'work', id: `t${i}`, after: 40_000 }))
-  cutOff(bed.nodes[0] as BedNode, bed.nodes[1] as BedNode)
+  cutOff(bed.nodes[0] as FixtureNode, bed.nodes[1] as FixtureNode)
   await bed.advance(50_000)
   bed.switch.heal()
   await bed.settled()
@@ -96,8 +96,8 @@ test('both sides of a partition may run a task, and replicas converge afterwards
 })
 
 test('trace 21: a new owner lets an attempt on a live node finish', async () => {
-  bed = new MeshBed(3)
-  bed.handle('slow', (_, node: BedNode) => node.sleep(8000))
+  bed = new MeshFixture(3)
+  bed.handle('slow', (_, node: FixtureNode) => node.sleep(8000))
   await bed.found()
   const owner = bed.ownerOf('long')
   // The preferred owner restarts and takes the range back while another node runs the attempt.
@@ -116,12 +116,12 @@ test('trace 21: a new owner lets an attempt on a live node finish', async () => 
 })
 
 test('a leaving node hands over all tasks, and each runs once', async () => {
-  bed = new MeshBed(4, { segmentChangesMax: 8 })
+  bed = new MeshFixture(4, { segmentChangesMax: 8 })
   bed.handle('work')
   await bed.found()
   for (let i = 0; i < 40; i++)
     await bed.call(node => node.schedule({ name: 'work', id: `t${i}`, after: 30_000 }))
-  const [first] = bed.nodes as [BedNode]
+  const [first] = bed.nodes as [FixtureNode]
   await bed.done(first.engine.mesh?.departure.leave(10_000) ?? Promise.resolve(), 30_000)
   await first.stop()
   await bed.settled()
@@ -134,7 +134,7 @@ test('a leaving node hands over all tasks, and each runs once', async () => {
 })
 
 test('stopping all nodes in sequence uses up no attempt', async () => {
-  bed = new MeshBed(3)
+  bed = new MeshFixture(3)
   bed.handle('work')
   await bed.found()
   await bed.call(node => node.schedule({ name: 'work', id: 't', after: 20_000 }))
@@ -147,12 +147,12 @@ test('stopping all nodes in sequence uses up no attempt', async () => {
 })
 
 test('a follow-up is not duplicated on an isolated node during a long partition', async () => {
-  bed = new MeshBed(3, { segmentChangesMax: 8 })
+  bed = new MeshFixture(3, { segmentChangesMax: 8 })
   bed.handle('first', async run => {
     for (let i = 0; i < 20; i++) await run.schedule({ name: 'second' })
   })
   // Isolate the node before the follow-up is replicated, so that it cannot be acknowledged.
-  bed.handle('second', (_, node: BedNode) => node === alone && cutOff(alone))
+  bed.handle('second', (_, node: FixtureNode) => node === alone && cutOff(alone))
   bed.handle('tick')
   await bed.found()
   const alone = bed.ownerOf('parent')
@@ -166,8 +166,8 @@ test('a follow-up is not duplicated on an isolated node during a long partition'
 })
 
 test("a follow-up in another range is not created until its parent's completion is durable", async () => {
-  bed = new MeshBed(3)
-  bed.handle('first', async (run, node: BedNode) => {
+  bed = new MeshFixture(3)
+  bed.handle('first', async (run, node: FixtureNode) => {
     cutOff(node)
     for (let i = 0; i < 20; i++) await run.schedule({ name: 'second' })
   })
@@ -186,10 +186,10 @@ test("a follow-up in another range is not created until its parent's completion 
 test.each([1, 2, 4])(
   '1.2 MB of follow-ups commit atomically with their run if the node crashes after %i ms',
   async ms => {
-    bed = new MeshBed(3)
-    let dying: BedNode | undefined
+    bed = new MeshFixture(3)
+    let dying: FixtureNode | undefined
     bed.handle('work')
-    bed.handle('parent', (run, node: BedNode) => {
+    bed.handle('parent', (run, node: FixtureNode) => {
       if (dying !== undefined) return
       dying = node
       for (let i = 0; i < 12; i++) run.schedule({ name: 'work', payload: 'x'.repeat(100_000), after: 5000 })
@@ -209,8 +209,8 @@ test.each([1, 2, 4])(
 )
 
 test('result() rejects with NOT_DURABLE on an isolated owner, and the completion survives', async () => {
-  bed = new MeshBed(3)
-  bed.handle('slow', (_, node: BedNode) => node.sleep(3000))
+  bed = new MeshFixture(3)
+  bed.handle('slow', (_, node: FixtureNode) => node.sleep(3000))
   await bed.found()
   const owner = bed.ownerOf('t')
   const task = await bed.done(owner.api.schedule({ name: 'slow', id: 't', after: 10 }))
@@ -226,9 +226,9 @@ test('result() rejects with NOT_DURABLE on an isolated owner, and the completion
 })
 
 test('replicas converge if an attempt outlasts a failed attempt on the other side of a partition', async () => {
-  bed = new MeshBed(3)
+  bed = new MeshFixture(3)
   let entered = 0
-  bed.handle('flaky', (_, node: BedNode) => {
+  bed.handle('flaky', (_, node: FixtureNode) => {
     entered++
     if (entered > 1) throw new Error('not here')
     return node.sleep(40_000)

@@ -1,31 +1,31 @@
 /** A draining node hands its data to the other members before it leaves the mesh. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed | undefined
+let bed: MeshFixture | undefined
 
 afterEach(async () => {
   await bed?.stop()
   bed = undefined
 })
 
-async function founded(size: number, replicas = 3): Promise<MeshBed> {
-  bed = new MeshBed(size, { segmentChangesMax: 8, replicas })
+async function founded(size: number, replicas = 3): Promise<MeshFixture> {
+  bed = new MeshFixture(size, { segmentChangesMax: 8, replicas })
   bed.handle('work')
   bed.handle('long', (_, node) => node.sleep(4000))
   await bed.found()
   return bed
 }
 
-async function scheduled(mesh: MeshBed, count: number, after: number): Promise<string[]> {
+async function scheduled(mesh: MeshFixture, count: number, after: number): Promise<string[]> {
   const ids = Array.from({ length: count }, (_, i) => `t${i}`)
   for (const id of ids) await mesh.call(node => node.schedule({ name: 'work', id, after }))
   return ids
 }
 
 /** Drains the node and waits until it has closed. */
-async function drained(mesh: MeshBed, node: BedNode, limitMs = 60_000): Promise<void> {
+async function drained(mesh: MeshFixture, node: FixtureNode, limitMs = 60_000): Promise<void> {
   await mesh.done(node.api.drain())
   await mesh.done(node.api.closed, limitMs)
   await mesh.done(node.engine.stopped)
@@ -33,14 +33,14 @@ async function drained(mesh: MeshBed, node: BedNode, limitMs = 60_000): Promise<
 }
 
 /** Waits until the node is a member of a mesh of `size` nodes. */
-async function joined(mesh: MeshBed, node: BedNode, size: number): Promise<void> {
+async function joined(mesh: MeshFixture, node: FixtureNode, size: number): Promise<void> {
   const isIn = (): boolean =>
     node.engine.mesh?.membership.isAdmitted === true && storesAt(node).length === size
   await mesh.clock.runUntil(isIn, 20_000)
   expect(isIn(), 'it has joined').toBe(true)
 }
 
-const storesAt = (node: BedNode | undefined) => node?.engine.mesh?.membership.view.stores ?? []
+const storesAt = (node: FixtureNode | undefined) => node?.engine.mesh?.membership.view.stores ?? []
 
 test('a draining node finishes its runs and fully replicates its ranges before it leaves', async () => {
   const mesh = await founded(4)
@@ -58,7 +58,7 @@ test('a draining node finishes its runs and fully replicates its ranges before i
   expect(storesAt(rest[0]).map(({ state }) => state)).toEqual(['live', 'live', 'live', 'live'])
   await mesh.clock.runUntil(() => storesAt(rest[0]).length === 3, 20_000)
   expect(storesAt(rest[0])).toHaveLength(3)
-  expect(leaver.engine.mesh?.ranges.holding).toBe(0)
+  expect(leaver.engine.mesh?.ranges.storedRangeCount).toBe(0)
   await mesh.done(leaver.api.closed)
   leaver.isUp = false
   await mesh.settled()
@@ -73,9 +73,9 @@ test('a draining node finishes its runs and fully replicates its ranges before i
 test('draining all nodes but one delays no task', async () => {
   const mesh = await founded(5)
   const ids = await scheduled(mesh, 40, 120_000)
-  for (const i of [2, 0, 4, 1]) await drained(mesh, mesh.nodes[i] as BedNode)
+  for (const i of [2, 0, 4, 1]) await drained(mesh, mesh.nodes[i] as FixtureNode)
   await mesh.settled()
-  const last = mesh.nodes[3] as BedNode
+  const last = mesh.nodes[3] as FixtureNode
   expect(storesAt(last)).toHaveLength(1)
   await mesh.advance(120_000)
   expect(mesh.entered.map(({ task }) => task).toSorted()).toEqual(ids.toSorted())
@@ -86,7 +86,7 @@ test('draining all nodes but one delays no task', async () => {
 test('a drained node rejoins as a new member', async () => {
   const mesh = await founded(3)
   const ids = await scheduled(mesh, 20, 60_000)
-  const leaver = mesh.nodes[1] as BedNode
+  const leaver = mesh.nodes[1] as FixtureNode
   const before = leaver.store
   await drained(mesh, leaver)
   await mesh.settled()
@@ -127,7 +127,7 @@ test.each([
 
 test('forget accepts an ID prefix of an unreachable member, and rejects live or unknown members', async () => {
   const mesh = await founded(4)
-  const [first, , , last] = mesh.nodes as [BedNode, BedNode, BedNode, BedNode]
+  const [first, , , last] = mesh.nodes as [FixtureNode, FixtureNode, FixtureNode, FixtureNode]
   const gone = last.store
   const other = first.store
   await expect(mesh.done(first.api.forget('n3'))).rejects.toMatchObject({ code: 'CONFLICT' })

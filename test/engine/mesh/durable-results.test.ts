@@ -1,7 +1,7 @@
 /** `result()` reports the end of an at-least-once run only once a write quorum has stored that end. */
 
 import { expect, test } from 'vitest'
-import { MeshBed } from './bed.ts'
+import { MeshFixture } from './bed.ts'
 
 test.each([
   ['an id', { id: 'a' }],
@@ -9,7 +9,7 @@ test.each([
 ])(
   'an isolated owner withholds the result of a task with %s until the partition heals',
   async (_, identity) => {
-    const bed = new MeshBed(3, { routed: true })
+    const bed = new MeshFixture(3, { routed: true })
     bed.handle('work', (_, node) => node.sleep(1000).then(() => 'done'))
     await bed.found()
     const options = { ...identity, name: 'work', at: Math.ceil(bed.clock.now()) + 1000 }

@@ -1,12 +1,12 @@
 /** Process exits that a handler cannot have caused do not fail its run as poison. */
 
 import { describe, expect, test } from 'vitest'
-import { BEGAN_AT, type BedNode, MeshBed } from './bed.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture } from './bed.ts'
 
 test.each([0.2, 0.4])(
   'a run completes when its second owner crashes %f ms into committing the start',
   async delayMs => {
-    const bed = new MeshBed(3)
+    const bed = new MeshFixture(3)
     bed.handle('work')
     await bed.found()
     const first = bed.ownerOf('a')
@@ -23,7 +23,7 @@ test.each([0.2, 0.4])(
 )
 
 test('orderly shutdowns do not count as the first of two crashes', async () => {
-  const bed = new MeshBed(5, { replicas: 5 })
+  const bed = new MeshFixture(5, { replicas: 5 })
   await bed.found()
   await bed.call(node => node.schedule({ id: 'a', name: 'work' }))
   for (let i = 0; i < 2; i++) {
@@ -44,7 +44,7 @@ test('orderly shutdowns do not count as the first of two crashes', async () => {
 })
 
 test('a node that has lost the range still replicates the end of a quarantine', async () => {
-  const bed = new MeshBed(3)
+  const bed = new MeshFixture(3)
   bed.handle('work', (_, node) => node.sleep(60_000))
   await bed.found()
   const first = bed.ownerOf('a')
@@ -64,14 +64,14 @@ test('a node that has lost the range still replicates the end of a quarantine', 
 
 describe('a worker that disconnects', () => {
   /** Starts a worker at the owner, and disconnects that worker once it has the run. */
-  async function disconnectDuringRun(bed: MeshBed): Promise<void> {
+  async function disconnectDuringRun(bed: MeshFixture): Promise<void> {
     const owner = bed.ownerOf('a')
     const disconnect = await startRun(bed, owner)
     disconnect()
     await bed.advance(3000)
   }
 
-  async function startRun(bed: MeshBed, node: BedNode): Promise<() => void> {
+  async function startRun(bed: MeshFixture, node: FixtureNode): Promise<() => void> {
     let isInvoked = false
     const disconnect = node.addWorker('worker', {
       work: () => {
@@ -84,14 +84,14 @@ describe('a worker that disconnects', () => {
     return disconnect
   }
 
-  async function withWaitingRun(): Promise<MeshBed> {
-    const bed = new MeshBed(5, { replicas: 5 })
+  async function withWaitingRun(): Promise<MeshFixture> {
+    const bed = new MeshFixture(5, { replicas: 5 })
     await bed.found()
     await bed.call(node => node.schedule({ id: 'a', name: 'work' }))
     return bed
   }
 
-  async function expectCompletionAfterCrash(bed: MeshBed): Promise<void> {
+  async function expectCompletionAfterCrash(bed: MeshFixture): Promise<void> {
     bed.ownerOf('a').crash()
     for (const { api } of bed.up) api.handle('work', () => undefined)
     await bed.advance(20_000)

@@ -2,16 +2,16 @@
 
 import { afterEach, expect, test } from 'vitest'
 import { meshSettings } from '../../../src/api/mesh-options.ts'
-import { isWhole, type Witness } from '../../../src/engine/mesh/forgetting.ts'
+import { type HealthReport, isSafeToForget } from '../../../src/engine/mesh/forgetting.ts'
 import type { MemberView } from '../../../src/protocols/membership/view.ts'
-import { type BedNode, MeshBed, type MeshBedOptions } from './bed.ts'
+import { type FixtureNode, MeshFixture, type MeshFixtureOptions } from './bed.ts'
 
 const AFTER_MS = 60_000
 /** Long enough to declare a member gone, let `forgetAfter` expire and run the next check. */
 const ALL_MS = 180_000
 const IDS = Array.from({ length: 30 }, (_, i) => `t${i}`)
 
-let bed: MeshBed | undefined
+let bed: MeshFixture | undefined
 
 afterEach(async () => {
   bed?.switch.heal()
@@ -19,8 +19,11 @@ afterEach(async () => {
   bed = undefined
 })
 
-async function found(size: number, options: MeshBedOptions = { forgetAfterMs: AFTER_MS }): Promise<MeshBed> {
-  bed = new MeshBed(size, options)
+async function found(
+  size: number,
+  options: MeshFixtureOptions = { forgetAfterMs: AFTER_MS },
+): Promise<MeshFixture> {
+  bed = new MeshFixture(size, options)
   bed.handle('work')
   await bed.found()
   for (const id of IDS) await bed.call(node => node.schedule({ name: 'work', id, after: 600_000 }))
@@ -28,12 +31,12 @@ async function found(size: number, options: MeshBedOptions = { forgetAfterMs: AF
 }
 
 /** Replaces each node with one that has an empty disk and a new ID. */
-async function replace(mesh: MeshBed, nodes: readonly BedNode[]): Promise<void> {
+async function replace(mesh: MeshFixture, nodes: readonly FixtureNode[]): Promise<void> {
   for (const node of nodes) node.crash()
   for (const _ of nodes) await mesh.restart(mesh.add())
 }
 
-function rosters(mesh: MeshBed): Array<number | undefined> {
+function rosters(mesh: MeshFixture): Array<number | undefined> {
   return mesh.up.map(node => node.engine.mesh?.status().stores.length)
 }
 
@@ -67,7 +70,7 @@ test('a dead member is not forgotten until it has a replacement', async () => {
 
 test('the delay restarts when a member returns', async () => {
   const mesh = await found(4)
-  const node = mesh.nodes[0] as BedNode
+  const node = mesh.nodes[0] as FixtureNode
   for (let i = 0; i < 2; i++) {
     node.crash()
     await mesh.advance(110_000)
@@ -79,7 +82,7 @@ test('the delay restarts when a member returns', async () => {
 
 test('two dead members of three are not forgotten, so a task that only they store can be recovered', async () => {
   const mesh = await found(3)
-  const [left, ...two] = mesh.nodes as [BedNode, BedNode, BedNode]
+  const [left, ...two] = mesh.nodes as [FixtureNode, FixtureNode, FixtureNode]
   mesh.switch.partition(
     [left.host],
     two.map(({ host }) => host),
@@ -115,7 +118,7 @@ test('equal sides of a partition do not forget each other', async () => {
 
 test('a node forgotten during a partition stops with REMOVED and rejoins after a restart', async () => {
   const mesh = await found(4)
-  const [cut, ...others] = mesh.nodes as [BedNode, ...BedNode[]]
+  const [cut, ...others] = mesh.nodes as [FixtureNode, ...FixtureNode[]]
   mesh.switch.partition(
     [cut.host],
     others.map(({ host }) => host),
@@ -137,13 +140,15 @@ test('each failed safety condition alone prevents forgetting', () => {
   const viewOf = (...states: string[]) =>
     ({ id: 'v', replicas: 3, ranges: 3, stores: states.map(state => ({ state })) }) as unknown as MemberView
   const ranges = { owned: 1, unsure: 0, kept: 3, of: 3, belowReplicas: 0, belowQuorum: 0, copying: 0 }
-  const well: Witness = { view: 'v', ranges, strict: null, draining: null }
+  const well: HealthReport = { view: 'v', ranges, strict: null, draining: null }
   const view = viewOf('live', 'live', 'live', 'gone')
-  expect(isWhole(view, [well, well, well])).toBe(true)
-  expect(isWhole(view, [well, { ...well, ranges: { ...ranges, owned: 2 } }])).toBe(false)
-  expect(isWhole(viewOf('live', 'live', 'live', 'gone', 'gone', 'away'), [well, well, well])).toBe(false)
-  expect(isWhole({ ...view, replicas: 4 }, [well, well, well])).toBe(false)
-  const doubts: Array<Partial<Witness>> = [
+  expect(isSafeToForget(view, [well, well, well])).toBe(true)
+  expect(isSafeToForget(view, [well, { ...well, ranges: { ...ranges, owned: 2 } }])).toBe(false)
+  expect(isSafeToForget(viewOf('live', 'live', 'live', 'gone', 'gone', 'away'), [well, well, well])).toBe(
+    false,
+  )
+  expect(isSafeToForget({ ...view, replicas: 4 }, [well, well, well])).toBe(false)
+  const doubts: Array<Partial<HealthReport>> = [
     { view: 'other' },
     { draining: { step: 'copies', acting: 0, running: 0, holding: 1 } },
     { strict: { voters: [], leader: null, missed: ['a', 'b'] } },
@@ -151,7 +156,7 @@ test('each failed safety condition alone prevents forgetting', () => {
       ranges: { ...ranges, ...each },
     })),
   ]
-  for (const doubt of doubts) expect(isWhole(view, [well, well, { ...well, ...doubt }])).toBe(false)
+  for (const doubt of doubts) expect(isSafeToForget(view, [well, well, { ...well, ...doubt }])).toBe(false)
 })
 
 test('forgetAfter must be at least one minute', () => {

@@ -1,9 +1,9 @@
 /** The majority cancels a task while its owner is isolated, and may purge the record before the partition heals. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 afterEach(async () => {
   bed.switch.heal()
   await bed.stop()
@@ -12,8 +12,8 @@ afterEach(async () => {
 test.each([false, true])(
   'result() settles after a cancel on the other side of a partition (record purged: %s)',
   async isForgotten => {
-    bed = new MeshBed(3, { endedKeepMs: 5000 })
-    bed.handle('slow', (_, node: BedNode) => node.sleep(60_000))
+    bed = new MeshFixture(3, { endedKeepMs: 5000 })
+    bed.handle('slow', (_, node: FixtureNode) => node.sleep(60_000))
     await bed.found()
     const alone = bed.ownerOf('t')
     const others = bed.nodes.filter(node => node !== alone)

@@ -1,12 +1,12 @@
 /** Tests how the owner of a range retires its former replica lists. */
 
 import { expect, test } from 'vitest'
-import { type BedNode, MeshBed, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, RANGES } from './bed.ts'
 
 // The owner must notify all replicas when it retires a list. Otherwise they retain finished records for a day. It must
 // also not delete an old list in the same step, or the replicas would send that list back in an endless loop.
 test('trace 61: all replicas of a range learn that a former replica list is retired', async () => {
-  const bed = new MeshBed(3)
+  const bed = new MeshFixture(3)
   await bed.found()
   await bed.restart(bed.add())
   await bed.settled()
@@ -26,9 +26,9 @@ test('trace 61: all replicas of a range learn that a former replica list is reti
 })
 
 test('retiring a replica list after several days does not cause a message loop', async () => {
-  const bed = new MeshBed(3)
+  const bed = new MeshFixture(3)
   await bed.found()
-  const away = bed.nodes[1] as BedNode
+  const away = bed.nodes[1] as FixtureNode
   away.crash()
   await bed.advance(120_000)
   // All machines are off over a long weekend.

@@ -7,9 +7,9 @@ import { ByteWriter } from '../../../src/lib/bytes.ts'
 import { MESSAGE } from '../../../src/model/wire/frame.ts'
 import type { WorkerChannelEvents } from '../../../src/ports/worker-channel.ts'
 import { listed } from '../../node/bed.ts'
-import { BEGAN_AT, type BedNode, MeshBed } from './bed.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(async () => {
   bed.switch.heal()
@@ -17,17 +17,17 @@ afterEach(async () => {
 })
 
 async function founded(size = 3): Promise<void> {
-  bed = new MeshBed(size, { routed: true })
-  bed.handle('work', (_, node: BedNode) => node.number)
-  bed.handle('slow', (_, node: BedNode) => node.sleep(3000))
+  bed = new MeshFixture(size, { routed: true })
+  bed.handle('work', (_, node: FixtureNode) => node.number)
+  bed.handle('slow', (_, node: FixtureNode) => node.sleep(3000))
   await bed.found()
 }
 
-function strangerTo(id: string): BedNode {
-  return bed.nodes.find(node => node.isUp && node !== bed.ownerOf(id)) as BedNode
+function strangerTo(id: string): FixtureNode {
+  return bed.nodes.find(node => node.isUp && node !== bed.ownerOf(id)) as FixtureNode
 }
 
-function cutOff(...nodes: BedNode[]): void {
+function cutOff(...nodes: FixtureNode[]): void {
   const others = bed.nodes.filter(node => !nodes.includes(node))
   bed.switch.partition(
     nodes.map(({ host }) => host),
@@ -37,7 +37,7 @@ function cutOff(...nodes: BedNode[]): void {
 
 test('a batch is split by range and gets one combined response', async () => {
   await founded()
-  const [first] = bed.nodes as [BedNode]
+  const [first] = bed.nodes as [FixtureNode]
   const batch = Array.from({ length: 200 }, (_, i) => ({ id: `t${i}`, name: 'work', at: BEGAN_AT + 60_000 }))
   const tasks = await bed.done(first.api.schedule(batch))
   expect(tasks.map(({ id, status }) => [id, status])).toEqual(batch.map(({ id }) => [id, 'created']))
@@ -69,10 +69,10 @@ test('forwarded calls from one client for one task stay in order', async () => {
 })
 
 test('calls stay in order while closing owners accept cancels but no new tasks', async () => {
-  bed = new MeshBed(4, { routed: true, replicas: 2 })
+  bed = new MeshFixture(4, { routed: true, replicas: 2 })
   bed.handle('work')
   await bed.found()
-  const [{ api }, , ...closing] = bed.nodes as [BedNode, ...BedNode[]]
+  const [{ api }, , ...closing] = bed.nodes as [FixtureNode, ...FixtureNode[]]
   const stopped = closing.map(({ engine }) => engine.stop(0))
   const cancelled = Array.from({ length: 40 }, async (_, i) => {
     const id = `order-${i}`
@@ -148,7 +148,7 @@ test('an aborted result() leaves no pending call', async () => {
 test('every node lists each task of the mesh once across pages', async () => {
   await founded()
   const ids = Array.from({ length: 2500 }, (_, i) => `list-${String(i).padStart(4, '0')}`)
-  const [first] = bed.nodes as [BedNode]
+  const [first] = bed.nodes as [FixtureNode]
   await bed.done(first.api.schedule(ids.map(id => ({ id, name: 'work', after: 60_000 }))))
   for (const { api } of bed.nodes) {
     const seen: string[] = []
@@ -161,7 +161,7 @@ test('every node lists each task of the mesh once across pages', async () => {
 })
 
 test('runs and logs can be read through a non-owner', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work', run => run.log('said'))
   await bed.found()
   const { api } = strangerTo('t')
@@ -172,11 +172,11 @@ test('runs and logs can be read through a non-owner', async () => {
 })
 
 test('runs are forwarded to the node with the handler, and results reach the caller', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('rare', (run, node) => `${run.taskId} at ${node.number}`, [2])
   await bed.found()
   const tasks = await bed.done(
-    (bed.nodes[0] as BedNode).api.schedule(
+    (bed.nodes[0] as FixtureNode).api.schedule(
       Array.from({ length: 30 }, (_, i) => ({ id: `rare-${i}`, name: 'rare', after: 100 + i })),
     ),
   )
@@ -187,17 +187,17 @@ test('runs are forwarded to the node with the handler, and results reach the cal
 })
 
 test('a forwarded run records its worker when the executing node has several', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   const workers = new Map<string, string>()
   const carriedBy =
     (worker: string) =>
-    async (run: Run, node: BedNode): Promise<void> => {
+    async (run: Run, node: FixtureNode): Promise<void> => {
       workers.set(run.taskId, worker)
       await node.sleep(2000)
     }
   bed.handle('rare', carriedBy('w2'), [2])
   await bed.found()
-  const [{ api }, , far] = bed.nodes as [BedNode, BedNode, BedNode]
+  const [{ api }, , far] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
   const another = carriedBy('another')
   far.addWorker('another', { rare: run => another(run, far) })
   const ids = Array.from({ length: 30 }, (_, i) => `rare-${i}`)
@@ -215,10 +215,10 @@ test('a forwarded run records its worker when the executing node has several', a
 })
 
 test('the owner retries a run whose remote worker crashes', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('rare', (_, node) => node.sleep(2000), [1, 2])
   await bed.found()
-  const [first, , third] = bed.nodes as [BedNode, BedNode, BedNode]
+  const [first, , third] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
   const mine = Array.from({ length: 60 }, (_, i) => `rare-${i}`).filter(id => bed.ownerOf(id) === first)
   expect(mine.length).toBeGreaterThan(5)
   await bed.done(first.api.schedule(mine.map(id => ({ id, name: 'rare', after: 100 }))))
@@ -246,7 +246,7 @@ test('status reports a handler that no node has', async () => {
 
 test('a call that does not target a task is handled locally, even with an id field', async () => {
   await founded()
-  const { engine } = bed.nodes[0] as BedNode
+  const { engine } = bed.nodes[0] as FixtureNode
   const answers: string[] = []
   const sessions: WorkerChannelEvents[] = []
   const channel = {

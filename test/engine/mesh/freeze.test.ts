@@ -2,15 +2,15 @@
 
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { Freeze } from '../../../src/engine/requests/freeze.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
 test.each(['that member', 'a thaw'])(
   'new members with an unknown freeze state start no runs and report why (resolved by %s)',
   async end => {
-    const bed = new MeshBed(1, { routed: true })
+    const bed = new MeshFixture(1, { routed: true })
     onTestFinished(() => bed.stop())
     await bed.found()
-    const founder = bed.nodes[0] as BedNode
+    const founder = bed.nodes[0] as FixtureNode
     // Keep the freeze state from reaching the new members.
     const word = vi.spyOn(Freeze.prototype, 'word', 'get').mockReturnValue({ freeze: 'unheard' })
     onTestFinished(() => word.mockRestore())

@@ -1,14 +1,14 @@
 /** Setting the clock back neither reorders nor stalls `inOrder` tasks. */
 
 import { describe, expect, test } from 'vitest'
-import { Bed, SHORT_SEGMENTS } from '../../node/bed.ts'
-import { MeshBed } from './bed.ts'
+import { NodeFixture, SHORT_SEGMENTS } from '../../node/bed.ts'
+import { MeshFixture } from './bed.ts'
 
 const TASK = { name: 'sync', tenant: 'acme', inOrder: true } as const
 const ALL = Array.from({ length: 16 }, (_, i) => i)
 
-async function standalone(): Promise<{ bed: Bed; order: Set<unknown> }> {
-  const bed = new Bed(SHORT_SEGMENTS)
+async function standalone(): Promise<{ bed: NodeFixture; order: Set<unknown> }> {
+  const bed = new NodeFixture(SHORT_SEGMENTS)
   const order = new Set<unknown>()
   bed.handle('sync', ({ payload }) => {
     order.add(payload)
@@ -51,7 +51,7 @@ describe.each([20_000, 3_600_000])('a clock that is set back by %i ms', stepMs =
   })
 
   test.each([false, true])('keeps the order through a failover (mesh restarted: %s)', async isRestarted => {
-    const bed = new MeshBed(3, { segmentChangesMax: 2 })
+    const bed = new MeshFixture(3, { segmentChangesMax: 2 })
     const order = new Set<unknown>()
     bed.handle('sync', ({ payload }, node) => {
       order.add(payload)

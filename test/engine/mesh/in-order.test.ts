@@ -2,20 +2,20 @@
 
 import { afterEach, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
-import { idAt, placeOf } from '../../../src/model/task/ids.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { findIdInSlot, hashSlotOfSequence } from '../../../src/model/task/ids.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 afterEach(() => bed?.stop())
 
 const TASK = { name: 'sync', tenant: 'acme', inOrder: true } as const
-const PLACE = placeOf(TASK.name, TASK.tenant)
+const PLACE = hashSlotOfSequence(TASK.name, TASK.tenant)
 /** Returns an ID in the same range as the ordered tasks. */
-const idOf = (name: string): string => idAt(PLACE, n => `${name}.${n}`)
+const idOf = (name: string): string => findIdInSlot(PLACE, n => `${name}.${n}`)
 
 test('the order survives a range moving away and back, even for tasks evicted from memory', async () => {
   const dispatcher = { ...DEFAULT_OPTIONS.dispatcher, queueMax: 5 }
-  bed = new MeshBed(3, { segmentChangesMax: 5, routed: true, engine: { dispatcher, backlogMax: 5 } })
+  bed = new MeshFixture(3, { segmentChangesMax: 5, routed: true, engine: { dispatcher, backlogMax: 5 } })
   await bed.found()
   const owner = bed.ownerOf(idOf('x'))
   // No node has the handler yet, so these tasks fill the queue.
@@ -39,9 +39,9 @@ test('the order survives a range moving away and back, even for tasks evicted fr
 })
 
 test('strict and at-least-once tasks share one order across two owner crashes', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   const attempts: Array<{ readonly n: number; readonly at: number; endedAt: number }> = []
-  bed.handle('sync', async ({ payload }, node: BedNode) => {
+  bed.handle('sync', async ({ payload }, node: FixtureNode) => {
     const attempt = { n: payload as number, at: bed.now, endedAt: Number.POSITIVE_INFINITY }
     attempts.push(attempt)
     await node.sleep(700)
@@ -74,7 +74,7 @@ test.each([false, true])(
   async isInOrder => {
     const dueLoader = { ...DEFAULT_OPTIONS.dueLoader, loadedMax: 500, pageMax: 50 }
     const dispatcher = { ...DEFAULT_OPTIONS.dispatcher, queueMax: 50 }
-    bed = new MeshBed(3, {
+    bed = new MeshFixture(3, {
       segmentChangesMax: 50,
       routed: true,
       engine: { dueLoader, dispatcher, backlogMax: 50 },

@@ -4,19 +4,19 @@
  */
 
 import { afterEach, expect, test } from 'vitest'
-import { leaveLater } from '../../../src/adapters/failover/failover-engine.ts'
+import { scheduleDrain } from '../../../src/adapters/failover/failover-engine.ts'
 import { listed } from '../../node/bed.ts'
-import { type BedNode, MeshBed, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, RANGES } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(() => bed.stop())
 
 /** The first node bootstraps the mesh, and the others join. */
-async function founded(size: number, isAdoptable = true): Promise<MeshBed> {
-  bed = new MeshBed(size, { replicas: 1, isAdoptable, routed: true })
+async function founded(size: number, isAdoptable = true): Promise<MeshFixture> {
+  bed = new MeshFixture(size, { replicas: 1, isAdoptable, routed: true })
   bed.handle('work', run => run.payload)
-  const [first, ...others] = bed.nodes as [BedNode, ...BedNode[]]
+  const [first, ...others] = bed.nodes as [FixtureNode, ...FixtureNode[]]
   await bed.done(first.start({}))
   for (const each of others) await bed.done(each.start({ join: [first.host.address] }))
   await bed.clock.runUntil(() => first.engine.mesh?.membership.view.stores.length === size, 30_000)
@@ -34,13 +34,13 @@ function tasks(afterMs: number, label: string): object[] {
   }))
 }
 
-async function schedule(node: BedNode, definitions: readonly object[]): Promise<void> {
+async function schedule(node: FixtureNode, definitions: readonly object[]): Promise<void> {
   await bed.done(node.api.schedule(definitions as never), 20_000)
 }
 
 test('each task is stored once and runs once', async () => {
   await founded(3)
-  await schedule(bed.nodes[0] as BedNode, tasks(1000, 'once'))
+  await schedule(bed.nodes[0] as FixtureNode, tasks(1000, 'once'))
   await bed.expectConverged(1)
   await bed.advance(3000)
   expect(bed.entered.map(({ task }) => task).sort()).toEqual(
@@ -53,7 +53,7 @@ test('each task is stored once and runs once', async () => {
 
 test('ranges of a dead node have no owner until its store returns, and no task is lost', async () => {
   await founded(3)
-  const [first, , dead] = bed.nodes as [BedNode, BedNode, BedNode]
+  const [first, , dead] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
   await schedule(first, tasks(5000, 'kept'))
   const owned = Array.from({ length: RANGES }, (_, range) => range).filter(
     range => bed.actingFor(range)[0] === dead,
@@ -74,13 +74,13 @@ test('ranges of a dead node have no owner until its store returns, and no task i
   expect(new Set(bed.entered.map(({ task }) => task)).size).toBe(8 * RANGES)
 })
 
-async function ranTasks(node: BedNode, label: string): Promise<string[]> {
+async function ranTasks(node: FixtureNode, label: string): Promise<string[]> {
   await schedule(node, tasks(0, label))
   await bed.advance(3000)
   return tasks(0, label).map(each => (each as { id: string }).id)
 }
 
-async function pastTasks(node: BedNode): Promise<string[]> {
+async function pastTasks(node: FixtureNode): Promise<string[]> {
   return (await bed.done(listed(node.api.runs({ state: 'completed' })), 20_000))
     .map(({ task }) => task)
     .toSorted()
@@ -88,7 +88,7 @@ async function pastTasks(node: BedNode): Promise<string[]> {
 
 test('a member runs its own tasks while all others are down', async () => {
   await founded(3)
-  const [first, second, third] = bed.nodes as [BedNode, BedNode, BedNode]
+  const [first, second, third] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
   await schedule(first, tasks(10_000, 'own'))
   const owned = Array.from({ length: RANGES }, (_, range) => range).filter(
     range => bed.actingFor(range)[0] === third,
@@ -109,7 +109,7 @@ test('a member runs its own tasks while all others are down', async () => {
 
 test('run history moves with its range to a new node', async () => {
   await founded(2)
-  const [first] = bed.nodes as [BedNode]
+  const [first] = bed.nodes as [FixtureNode]
   const ids = await ranTasks(first, 'past')
   const joined = bed.add()
   await bed.done(joined.start({ join: [first.host.address] }))
@@ -122,7 +122,7 @@ test('run history moves with its range to a new node', async () => {
 
 test('a draining node hands over its tasks and run history', async () => {
   await founded(3)
-  const [first, , leaver] = bed.nodes as [BedNode, BedNode, BedNode]
+  const [first, , leaver] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
   const ids = await ranTasks(first, 'past')
   await schedule(first, tasks(60_000, 'waiting'))
   await bed.done(leaver.api.drain())
@@ -138,9 +138,9 @@ test('a draining node hands over its tasks and run history', async () => {
 
 test('a store that no replacement node claims leaves the mesh', async () => {
   await founded(3)
-  const [first, , left] = bed.nodes as [BedNode, BedNode, BedNode]
+  const [first, , left] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
   await schedule(first, tasks(120_000, 'waiting'))
-  leaveLater(left.engine, bed.clock, 60_000)
+  scheduleDrain(left.engine, bed.clock, 60_000)
   await bed.advance(50_000)
   expect(first.engine.mesh?.membership.view.stores).toHaveLength(3)
   await bed.done(left.engine.stopped, 60_000)
@@ -154,7 +154,7 @@ test('a store that no replacement node claims leaves the mesh', async () => {
 test('a node whose store cannot be taken over is not admitted', async () => {
   await founded(2)
   const stranger = bed.add()
-  await bed.done(stranger.start({ isAdoptable: false, join: [(bed.nodes[0] as BedNode).host.address] }))
+  await bed.done(stranger.start({ isAdoptable: false, join: [(bed.nodes[0] as FixtureNode).host.address] }))
   await bed.advance(10_000)
   expect(stranger.engine.mesh?.status()).toMatchObject({
     admitted: false,
@@ -166,8 +166,8 @@ test('a node whose store cannot be taken over is not admitted', async () => {
 })
 
 /** Starts the mesh and waits until every node owns some ranges. */
-async function spread(): Promise<[BedNode, BedNode, BedNode]> {
-  const [first, ...others] = bed.nodes as [BedNode, BedNode, BedNode]
+async function spread(): Promise<[FixtureNode, FixtureNode, FixtureNode]> {
+  const [first, ...others] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
   await bed.done(first.start({}))
   for (const each of others) await bed.done(each.start({ join: [first.host.address] }))
   await bed.clock.runUntil(() => bed.nodes.every(node => rangesOf(node).length > 0), 30_000)
@@ -176,12 +176,12 @@ async function spread(): Promise<[BedNode, BedNode, BedNode]> {
 }
 
 /** Returns the ranges that the node owns. */
-function rangesOf(node: BedNode): number[] {
+function rangesOf(node: FixtureNode): number[] {
   return Array.from({ length: RANGES }, (_, range) => range).filter(range => bed.actingFor(range)[0] === node)
 }
 
 test('a closing node keeps dispatching during its grace period, and its forwarded runs survive it', async () => {
-  bed = new MeshBed(3, { replicas: 1, isAdoptable: true, routed: true })
+  bed = new MeshFixture(3, { replicas: 1, isAdoptable: true, routed: true })
   const ended: string[] = []
   bed.handle('work', async (run, node) => {
     await node.sleep(3000)
@@ -204,7 +204,7 @@ test('a closing node keeps dispatching during its grace period, and its forwarde
   const stopped = closing.engine.stop(10_000)
   await bed.advance(200)
   // The node reports that it is not ready, so that load balancers avoid it.
-  expect(closing.engine.missing).toMatch('shutting down')
+  expect(closing.engine.notReadyReason).toMatch('shutting down')
   expect(closing.engine.status.takesWork).toBe(false)
   await bed.done(stopped, 20_000)
   await closing.stop()
@@ -221,7 +221,7 @@ test('a closing node keeps dispatching during its grace period, and its forwarde
 })
 
 test('a forwarded workflow continues in the same attempt across a restart of its owner', async () => {
-  bed = new MeshBed(3, { replicas: 1, isAdoptable: true, routed: true })
+  bed = new MeshFixture(3, { replicas: 1, isAdoptable: true, routed: true })
   const steps: string[] = []
   bed.handle(
     'work',
@@ -254,7 +254,7 @@ test('a forwarded workflow continues in the same attempt across a restart of its
 })
 
 test('nodes that stop together finish every active run exactly once', async () => {
-  bed = new MeshBed(3, { replicas: 1, isAdoptable: true, routed: true })
+  bed = new MeshFixture(3, { replicas: 1, isAdoptable: true, routed: true })
   const ended: string[] = []
   bed.handle('work', async (run, node) => {
     await node.sleep(2000)
@@ -280,7 +280,7 @@ test('nodes that stop together finish every active run exactly once', async () =
 })
 
 test.each([1, 3])('calls made before close() succeed (%i replicas)', async replicas => {
-  bed = new MeshBed(3, { replicas, isAdoptable: true, routed: true })
+  bed = new MeshFixture(3, { replicas, isAdoptable: true, routed: true })
   bed.handle('work')
   const nodes = await spread()
   const closing = nodes[2]

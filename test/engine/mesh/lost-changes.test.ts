@@ -4,9 +4,9 @@ import { afterEach, expect, test } from 'vitest'
 import type { Node } from '../../../src/api/types.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import type { ReplicaRecords } from '../../../src/protocols/replication/replica-host.ts'
-import { type BedNode, MeshBed, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, RANGES } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(() => bed.stop())
 
@@ -23,12 +23,12 @@ const create =
     node.schedule({ id, name: 'work', every: '1d' }, { requestId: id })
 const trigger: Call = node => node.trigger('t', { requestId: 'trigger' })
 
-function recordsOf({ engine }: BedNode): ReplicaRecords {
+function recordsOf({ engine }: FixtureNode): ReplicaRecords {
   return engine.mesh?.ranges.replica(RANGE)?.parts.host.records as ReplicaRecords
 }
 
 async function start(): Promise<void> {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work')
   await bed.found()
 }

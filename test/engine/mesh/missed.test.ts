@@ -1,18 +1,18 @@
 /** Occurrences missed during a failover report the correct reason. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(() => bed.stop())
 
 test('an occurrence missed during failover is not blamed on a handler that was missing earlier', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work', () => undefined, [0])
   await bed.found()
   const whys: unknown[] = []
-  const [first, ...others] = bed.nodes as [BedNode, BedNode, BedNode]
+  const [first, ...others] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
   for (const { api } of others) api.on('missed', ({ task, why }) => whys.push(`${task}: ${why}`))
   const ids = ['a', 'b', 'c', 'd', 'e']
   for (const id of ids)

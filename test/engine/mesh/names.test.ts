@@ -3,21 +3,21 @@
 import { afterEach, expect, test } from 'vitest'
 import { instanceName } from '../../../src/adapters/system/process-identity.ts'
 import { nodeNamer } from '../../../src/lib/text.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed | undefined
+let bed: MeshFixture | undefined
 
 afterEach(() => bed?.stop())
 
-async function named(names: readonly string[]): Promise<MeshBed> {
-  bed = new MeshBed(names.length, { routed: true, names })
+async function named(names: readonly string[]): Promise<MeshFixture> {
+  bed = new MeshFixture(names.length, { routed: true, names })
   bed.handle('work', (_, node) => node.sleep(5000))
   await bed.found()
   await bed.advance(1000)
   return bed
 }
 
-async function namesAt(bed: MeshBed, { api }: BedNode): Promise<unknown[]> {
+async function namesAt(bed: MeshFixture, { api }: FixtureNode): Promise<unknown[]> {
   const stores = (await bed.done(api.status())).mesh?.stores ?? []
   const names = stores.toSorted((a, b) => a.node.localeCompare(b.node)).map(({ name }) => name)
   expect((await bed.done(api.ring())).nodes.map(({ name }) => name)).toEqual(names)
@@ -26,7 +26,7 @@ async function namesAt(bed: MeshBed, { api }: BedNode): Promise<unknown[]> {
 
 test('a dead node keeps its name and can be forgotten by name', async () => {
   const bed = await named(['web.1', 'web.2', 'web.3'])
-  const [first, , last] = bed.nodes as [BedNode, BedNode, BedNode]
+  const [first, , last] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
   const told: string[] = []
   first.api.on('member', ({ name, state }) => told.push(`${name} ${state}`))
   last.crash()
@@ -38,7 +38,7 @@ test('a dead node keeps its name and can be forgotten by name', async () => {
 
 test('explain shows the node name, and runs can be filtered by it', async () => {
   const bed = await named(['web.1', 'web.2', 'web.3'])
-  const { api } = bed.nodes[0] as BedNode
+  const { api } = bed.nodes[0] as FixtureNode
   await bed.done(api.schedule({ id: 'a', name: 'work' }))
   await bed.advance(1000)
   const name = `web.${bed.ownerOf('a').number + 1}`
@@ -59,7 +59,7 @@ test.each([
   ],
 ])('the names %j are disambiguated or omitted', async (names, shown) => {
   const bed = await named(names)
-  expect(await namesAt(bed, bed.nodes[1] as BedNode)).toEqual(shown)
+  expect(await namesAt(bed, bed.nodes[1] as FixtureNode)).toEqual(shown)
 })
 
 test('an attempt is not attributed to a host that took over its node later', () => {

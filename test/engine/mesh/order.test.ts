@@ -6,14 +6,14 @@ import { afterEach, expect, test } from 'vitest'
 import { PeerLink } from '../../../src/engine/mesh/peers/links.ts'
 import type { TaskRequest } from '../../../src/engine/requests/request-router.ts'
 import { channelPair } from '../../support/channel-pair.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(() => bed.stop())
 
 /** Opens a session with the node, as another engine would. */
-function linkTo({ engine }: BedNode): PeerLink {
+function linkTo({ engine }: FixtureNode): PeerLink {
   const [near, far] = channelPair()
   engine.attach(far, { engine: 'near', remote: true })
   const host = { requestTurnEnd: () => undefined, closed: () => undefined, failed: () => undefined }
@@ -23,7 +23,7 @@ function linkTo({ engine }: BedNode): PeerLink {
 }
 
 test('calls after a rejected change are rejected until the sender has seen that rejection', async () => {
-  bed = new MeshBed(3)
+  bed = new MeshFixture(3)
   bed.handle('work')
   await bed.found()
   await bed.call(api => api.schedule({ id: 'kept', name: 'work', after: 600_000 }))

@@ -1,9 +1,9 @@
 /** Tests two-node meshes. Acknowledged writes reach both nodes while both are up, and one node can continue alone. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type BedNode, MeshBed, type MeshBedOptions } from './bed.ts'
+import { type FixtureNode, MeshFixture, type MeshFixtureOptions } from './bed.ts'
 
-let bed: MeshBed | undefined
+let bed: MeshFixture | undefined
 
 afterEach(async () => {
   await bed?.stop()
@@ -11,12 +11,12 @@ afterEach(async () => {
 })
 
 async function pair(
-  options: MeshBedOptions = {},
-): Promise<{ mesh: MeshBed; first: BedNode; second: BedNode }> {
-  bed = new MeshBed(2, { routed: true, ...options })
+  options: MeshFixtureOptions = {},
+): Promise<{ mesh: MeshFixture; first: FixtureNode; second: FixtureNode }> {
+  bed = new MeshFixture(2, { routed: true, ...options })
   bed.handle('work')
   await bed.found()
-  const [first, second] = bed.nodes as [BedNode, BedNode]
+  const [first, second] = bed.nodes as [FixtureNode, FixtureNode]
   return { mesh: bed, first, second }
 }
 

@@ -3,20 +3,20 @@
 import { afterEach, describe, expect, test } from 'vitest'
 import type { Node } from '../../../src/api/types.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
-import { BEGAN_AT, type BedNode, MeshBed, type MeshBedOptions, RANGES } from './bed.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture, type MeshFixtureOptions, RANGES } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(() => bed.stop())
 
 const HOURLY = { id: 't', name: 'work', every: '1h' }
 const create = (node: Node) => node.schedule(HOURLY, { requestId: 'create' })
 const task = (id = 't') => bed.call(node => node.task(id))
-const on = <T>({ api }: BedNode, call: (node: Node) => Promise<T>) => bed.done(call(api), 30_000)
+const on = <T>({ api }: FixtureNode, call: (node: Node) => Promise<T>) => bed.done(call(api), 30_000)
 let received: unknown[] | undefined
 
-async function start(size: number, replicas = 3, options: MeshBedOptions = {}): Promise<void> {
-  bed = new MeshBed(size, { routed: true, replicas, ...options })
+async function start(size: number, replicas = 3, options: MeshFixtureOptions = {}): Promise<void> {
+  bed = new MeshFixture(size, { routed: true, replicas, ...options })
   received = undefined
   bed.handle('work')
   bed.handle('child', (_, node) => node.sleep(40_000))
@@ -33,16 +33,16 @@ async function start(size: number, replicas = 3, options: MeshBedOptions = {}): 
 }
 
 /** Separates these nodes from the others, and returns one node of each side. */
-function partition(side: readonly BedNode[]): [BedNode, BedNode] {
+function partition(side: readonly FixtureNode[]): [FixtureNode, FixtureNode] {
   const others = bed.nodes.filter(node => !side.includes(node))
   bed.switch.partition(
     side.map(({ host }) => host),
     others.map(({ host }) => host),
   )
-  return [side[0] as BedNode, others[0] as BedNode]
+  return [side[0] as FixtureNode, others[0] as FixtureNode]
 }
 
-async function split(): Promise<[BedNode, BedNode]> {
+async function split(): Promise<[FixtureNode, FixtureNode]> {
   const sides = partition(bed.nodes.slice(0, bed.nodes.length / 2))
   await bed.advance(50_000)
   return sides
@@ -161,7 +161,7 @@ test('a cancel outlasts a retried creation whose only replica returns minutes af
   const createAll = (node: Node) => node.schedule(tasks, { requestId: 'create' })
   await on(one, createAll)
   await on(one, node => Promise.all(tasks.map(({ id }) => node.cancel(id))))
-  const early = bed.nodes[3] as BedNode
+  const early = bed.nodes[3] as FixtureNode
   early.pause(true)
   createAll(late.api).catch(() => undefined)
   await bed.advance(200)
@@ -346,7 +346,7 @@ describe('a child has reported to another generation of its parent, and has left
 
 describe('each message is consumed once', () => {
   const listen = (node: Node) => node.schedule({ id: 't', name: 'listen' }, { requestId: 'listen' })
-  async function send(node: BedNode, ...values: string[]): Promise<void> {
+  async function send(node: FixtureNode, ...values: string[]): Promise<void> {
     for (const value of values) {
       await on(node, api => api.send('t', 'go', value, { requestId: value }))
       await bed.advance(2000)

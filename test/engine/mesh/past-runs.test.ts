@@ -2,14 +2,14 @@
 
 import { afterEach, expect, test } from 'vitest'
 import { listed } from '../../node/bed.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(() => bed.stop())
 
 test('the runs and logs of a crashed node remain available, and each run is counted once', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work', run => run.log('did', run.taskId))
   await bed.found()
   const [first, second] = bed.nodes as [(typeof bed.nodes)[0], (typeof bed.nodes)[0]]
@@ -31,7 +31,7 @@ test('the runs and logs of a crashed node remain available, and each run is coun
 })
 
 test('a joining node receives the run history and last successes of its ranges', async () => {
-  bed = new MeshBed(2, { routed: true, replicas: 2, seed: 'joins' })
+  bed = new MeshFixture(2, { routed: true, replicas: 2, seed: 'joins' })
   bed.handle('work')
   await bed.found()
   const [first] = bed.nodes as [(typeof bed.nodes)[0]]
@@ -58,7 +58,7 @@ test('a joining node receives the run history and last successes of its ranges',
 })
 
 test('explain names a past owner after its crash and after its restart', async () => {
-  bed = new MeshBed(3, { routed: true, seed: 'owners' })
+  bed = new MeshFixture(3, { routed: true, seed: 'owners' })
   bed.handle('work')
   await bed.found()
   const id = 'each-minute'
@@ -96,8 +96,8 @@ test('explain names a past owner after its crash and after its restart', async (
 })
 
 test('explain attributes a lost attempt to the crashed node', async () => {
-  bed = new MeshBed(3, { routed: true, seed: 'lost' })
-  bed.handle('slow', (_, node: BedNode) => node.sleep(8000))
+  bed = new MeshFixture(3, { routed: true, seed: 'lost' })
+  bed.handle('slow', (_, node: FixtureNode) => node.sleep(8000))
   await bed.found()
   const owner = bed.ownerOf('long')
   await bed.call(node => node.schedule({ name: 'slow', id: 'long', after: 100 }))
@@ -105,7 +105,7 @@ test('explain attributes a lost attempt to the crashed node', async () => {
   owner.crash()
   await bed.settled()
   await bed.advance(20_000)
-  const [asked] = bed.up as [BedNode]
+  const [asked] = bed.up as [FixtureNode]
   const { attempts, run } = await bed.done(asked.api.explain('long'), 20_000)
   expect(attempts.map(({ node, end }) => [node, end])).toEqual([
     [owner.host.name, 'lost'],
@@ -115,7 +115,7 @@ test('explain attributes a lost attempt to the crashed node', async () => {
 })
 
 test('running tasks are listed mesh-wide, and the attempt-lost reason names the crashed node', async () => {
-  bed = new MeshBed(3, { routed: true, seed: 'lost' })
+  bed = new MeshFixture(3, { routed: true, seed: 'lost' })
   bed.handle('slow', (_, node) => node.sleep(30_000))
   await bed.found()
   const { api } = bed.nodes[0] as (typeof bed.nodes)[0]
@@ -137,8 +137,8 @@ test('running tasks are listed mesh-wide, and the attempt-lost reason names the 
 })
 
 test('a restarted owner explains its lost attempt as the interim owner did', async () => {
-  bed = new MeshBed(3, { routed: true, seed: 'back' })
-  bed.handle('slow', async (run, node: BedNode) => {
+  bed = new MeshFixture(3, { routed: true, seed: 'back' })
+  bed.handle('slow', async (run, node: FixtureNode) => {
     await node.sleep(1500)
     run.log('goes on')
     await node.sleep(3500)
@@ -151,7 +151,7 @@ test('a restarted owner explains its lost attempt as the interim owner did', asy
   owner.crash()
   await bed.settled()
   await bed.advance(20_000)
-  const [asked] = bed.up as [BedNode]
+  const [asked] = bed.up as [FixtureNode]
   const before = await bed.done(asked.api.explain('long'), 20_000)
   const runs = await bed.done(listed(asked.api.runs({})), 20_000)
   expect(before.reasons.map(({ code }) => code)).toEqual([
@@ -180,13 +180,13 @@ test('a restarted owner explains its lost attempt as the interim owner did', asy
 })
 
 test('runs that only a long-absent node has are fetched when that node returns', async () => {
-  bed = new MeshBed(4, { routed: true, replicas: 2 })
+  bed = new MeshFixture(4, { routed: true, replicas: 2 })
   bed.handle('work')
   await bed.found()
   const ids = Array.from({ length: 60 }, (_, i) => `task-${i}`)
   await bed.call(node => node.schedule(ids.map(id => ({ id, name: 'work' }))))
   await bed.advance(5000)
-  const [wiped, first, , absent] = bed.nodes as [BedNode, BedNode, BedNode, BedNode]
+  const [wiped, first, , absent] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode, FixtureNode]
   await absent.stop()
   // The tasks are copied to other nodes in this time, but their past runs are not.
   await bed.advance(500)

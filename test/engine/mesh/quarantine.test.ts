@@ -1,18 +1,18 @@
 /** Tests which runs are quarantined after a node crash, and how the convergence checker treats them. */
 
 import { expect, test } from 'vitest'
-import { unconverged } from '../../../sim/mesh/checkers/convergence.ts'
+import { findUnconvergedRanges } from '../../../sim/mesh/checkers/convergence.ts'
 import type { Inspection } from '../../../sim/mesh/tasks/task-history.ts'
 import { PossibleStarts } from '../../../src/engine/runs/recovery.ts'
-import { BEGAN_AT, type BedNode, MeshBed, RANGES } from './bed.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture, RANGES } from './bed.ts'
 
 /**
  * Bootstraps the mesh and schedules those of `length` IDs that node 0 owns. That node loses power one second before
  * they are due.
  */
-async function dueAtTheDead(bed: MeshBed, length: number): Promise<string[]> {
+async function dueAtTheDead(bed: MeshFixture, length: number): Promise<string[]> {
   await bed.found()
-  const dead = bed.nodes[0] as BedNode
+  const dead = bed.nodes[0] as FixtureNode
   const ids = Array.from({ length }, (_, i) => `due-${i}`).filter(id => bed.ownerOf(id) === dead)
   const at = BEGAN_AT + bed.now + 2000
   for (const id of ids) await bed.done(dead.api.schedule({ name: 'work', id, at }))
@@ -22,7 +22,7 @@ async function dueAtTheDead(bed: MeshBed, length: number): Promise<string[]> {
 }
 
 test('replicas differ only in tasks that the owner reports as waiting in quarantine', async () => {
-  const bed = new MeshBed(3)
+  const bed = new MeshFixture(3)
   bed.handle('work', (_, node) => node.sleep(1000))
   const ids = await dueAtTheDead(bed, 200)
   await bed.advance(2000)
@@ -33,7 +33,7 @@ test('replicas differ only in tasks that the owner reports as waiting in quarant
   for (let look = 0; look < 50; look++) {
     await bed.advance(600)
     const [before, inspections] = [apart, await inspect(bed)]
-    apart = unconverged(inspections)
+    apart = findUnconvergedRanges(inspections)
     // A change may be in transit during one check, so only a repeated difference counts.
     expect([...apart].filter(([range, why]) => before.get(range) === why)).toEqual([])
     for (const { waiting } of inspections) for (const id of waiting) waited.add(id)
@@ -44,7 +44,7 @@ test('replicas differ only in tasks that the owner reports as waiting in quarant
   await bed.expectConverged()
 })
 
-async function inspect(bed: MeshBed): Promise<Inspection[]> {
+async function inspect(bed: MeshFixture): Promise<Inspection[]> {
   const looks = bed.up.flatMap(({ number, engine }) =>
     Array.from({ length: RANGES }, async (_, range) => ({
       ...(await engine.mesh!.ranges.inspect(range)),
@@ -78,7 +78,7 @@ test('a run may have started on a dead node only if it was due before the failur
 })
 
 test('a quarantined run that reaches a sleep wakes on time', async () => {
-  const bed = new MeshBed(3)
+  const bed = new MeshFixture(3)
   const lateMs = new Map<string, number>()
   const until = BEGAN_AT + 60_000
   bed.handle('work', async (run, node) => {

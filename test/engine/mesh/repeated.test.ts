@@ -1,9 +1,9 @@
 /** Retrying a call after an error with an unknown outcome must not create a second run. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(async () => {
   bed.switch.heal()
@@ -12,10 +12,10 @@ afterEach(async () => {
 
 /** Bootstraps a mesh and picks a task that `caller` does not own. */
 async function founded() {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work')
   await bed.found()
-  const [caller] = bed.nodes as [BedNode]
+  const [caller] = bed.nodes as [FixtureNode]
   const id = Array.from({ length: 100 }, (_, i) => `order-${i}`).find(
     each => bed.ownerOf(each) !== caller,
   ) as string
@@ -24,7 +24,7 @@ async function founded() {
 
 test('a retried call keeps its idempotency key on an owner that missed the first call', async () => {
   const { caller, owner, task } = await founded()
-  const third = bed.nodes.find(node => node !== caller && node !== owner) as BedNode
+  const third = bed.nodes.find(node => node !== caller && node !== owner) as FixtureNode
   third.crash()
   await bed.advance(2000)
   bed.switch.disturb([owner.host], [caller.host], { slower: 3000 })

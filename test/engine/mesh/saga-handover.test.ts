@@ -1,7 +1,7 @@
 /** A saga is cancelled at its new owner while its attempt still runs at the former owner. */
 
 import { describe, expect, test } from 'vitest'
-import { idsOf, StrictBed } from './strict-bed.ts'
+import { idsOf, StrictFixture } from './strict-bed.ts'
 
 const IDS = idsOf('trip', 12)
 const STEP_MS = 30_000
@@ -23,7 +23,7 @@ describe.each([
     const booked: string[] = []
     const undone: string[] = []
     let endsAt = 0
-    const bed: StrictBed = await StrictBed.start(
+    const bed: StrictFixture = await StrictFixture.start(
       {
         trip: async (run, node) => {
           endsAt ||= bed.now + STEP_MS
@@ -56,7 +56,7 @@ describe.each([
 
 test('a clean-up that moves to another node receives the late step, and its replicas stay equal', async () => {
   const undone: string[] = []
-  const bed = await StrictBed.start({
+  const bed = await StrictFixture.start({
     trip: async (run, node) => {
       await run.step('quote', () => 1)
       await run.step('book', () => node.sleep(15_000), { undo: () => undone.push(run.taskId) })

@@ -3,22 +3,22 @@
 import { afterEach, expect, test } from 'vitest'
 import type { LocalNode } from '../../../src/api/local-node.ts'
 import type { SettingEntries, SharedSettings } from '../../../src/api/settings.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(async () => {
   bed.switch.heal()
   await bed.stop()
 })
 
-const settingsOf = (node: BedNode | undefined): SharedSettings =>
-  ((node as BedNode).api as unknown as LocalNode).settings
+const settingsOf = (node: FixtureNode | undefined): SharedSettings =>
+  ((node as FixtureNode).api as unknown as LocalNode).settings
 const valuesOf = (entries: SettingEntries) =>
   Object.fromEntries([...entries].map(([name, { value }]) => [name, value]))
 const add = (n: number | undefined): number => (n ?? 0) + 1
 
-function cutOff(nodes: readonly BedNode[]): void {
+function cutOff(nodes: readonly FixtureNode[]): void {
   const others = bed.nodes.filter(node => !nodes.includes(node))
   bed.switch.partition(
     nodes.map(({ host }) => host),
@@ -37,7 +37,7 @@ function watched(name: 'alerts'): object[] {
 }
 
 test('a setting change reaches every node within a second, and concurrent updates are not lost', async () => {
-  bed = new MeshBed(4, { routed: true })
+  bed = new MeshFixture(4, { routed: true })
   await bed.found()
   const heard = watched('alerts')
   await bed.advance(3000)
@@ -54,7 +54,7 @@ test('a setting change reaches every node within a second, and concurrent update
 })
 
 test('a setting survives a crash of its owner and a mesh-wide power cut', async () => {
-  bed = new MeshBed(3, { routed: true, segmentChangesMax: 2 })
+  bed = new MeshFixture(3, { routed: true, segmentChangesMax: 2 })
   await bed.found()
   await bed.done(settingsOf(bed.nodes[0]).change('alerts', 'late', 7, null))
   const owner = bed.ownerOf('~/alerts')
@@ -69,12 +69,12 @@ test('a setting survives a crash of its owner and a mesh-wide power cut', async 
 })
 
 test('the minority side cannot change a setting and catches up after the partition', async () => {
-  bed = new MeshBed(5, { routed: true })
+  bed = new MeshFixture(5, { routed: true })
   await bed.found()
   const heard = watched('alerts')
   await bed.done(settingsOf(bed.nodes[0]).change('alerts', 'late', 7, null))
   const owner = bed.ownerOf('~/alerts')
-  const small = [owner, bed.nodes.find(node => node !== owner) as BedNode]
+  const small = [owner, bed.nodes.find(node => node !== owner) as FixtureNode]
   cutOff(small)
   await bed.advance(30_000)
   const [large] = bed.nodes.filter(node => !small.includes(node))
@@ -90,13 +90,16 @@ test('the minority side cannot change a setting and catches up after the partiti
 })
 
 test('entries added on both sides of an even split are merged afterwards', async () => {
-  bed = new MeshBed(4, { routed: true })
+  bed = new MeshFixture(4, { routed: true })
   await bed.found()
   const heard = watched('alerts')
   await bed.done(settingsOf(bed.nodes[0]).change('alerts', 'late', 7, null))
   const owner = bed.ownerOf('~/alerts')
-  const other = bed.nodes.find(node => node !== owner) as BedNode
-  const [third, fourth] = bed.nodes.filter(node => node !== owner && node !== other) as [BedNode, BedNode]
+  const other = bed.nodes.find(node => node !== owner) as FixtureNode
+  const [third, fourth] = bed.nodes.filter(node => node !== owner && node !== other) as [
+    FixtureNode,
+    FixtureNode,
+  ]
   cutOff([owner, other])
   const changes = [
     settingsOf(owner).change('alerts', 'here', 1, null),

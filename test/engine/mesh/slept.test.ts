@@ -2,9 +2,9 @@
 
 import { afterEach, expect, test } from 'vitest'
 import type { Run } from '../../../src/api/handlers/run.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(async () => {
   await bed.stop()
@@ -15,9 +15,9 @@ const GUARANTEES = ['at-least-once', 'exactly-once'] as const
 test.each(GUARANTEES)(
   'the stale outcome of an %s run on a resumed node is discarded and emits late-end',
   async guarantee => {
-    bed = new MeshBed(3, { routed: true })
+    bed = new MeshFixture(3, { routed: true })
     const late: unknown[] = []
-    bed.handle('slow', async (run: Run, node: BedNode) => {
+    bed.handle('slow', async (run: Run, node: FixtureNode) => {
       await node.sleep(15_000)
       return run.attempt
     })
@@ -25,7 +25,7 @@ test.each(GUARANTEES)(
     for (const { api } of bed.nodes) api.on('late-end', event => late.push(event))
     await bed.call(node => node.schedule({ name: 'slow', id: 't', guarantee }))
     await bed.advance(1000)
-    const first = bed.nodes.find(({ number }) => number === bed.entered[0]?.node) as BedNode
+    const first = bed.nodes.find(({ number }) => number === bed.entered[0]?.node) as FixtureNode
     first.pause(true)
     await bed.clock.runUntil(() => bed.entered.length === 2, 30_000)
     const begunAgainAt = bed.now

@@ -1,14 +1,14 @@
 /** A node replicates its last outcomes before it shuts down. */
 
 import { expect, test } from 'vitest'
-import { BEGAN_AT, MeshBed } from './bed.ts'
+import { BEGAN_AT, MeshFixture } from './bed.ts'
 
 // A handler returns during the grace period. If the node exited before replicating the outcome, another node would
 // repeat the run. With the first seed, the new owner was not among the replicas that had the outcome.
 test.each(['stop', 'stop8', 'another'])(
   'trace 57: runs that finish during shutdown are not repeated, despite slow replication (seed %s)',
   async seed => {
-    const bed = new MeshBed(3, { seed })
+    const bed = new MeshFixture(3, { seed })
     bed.handle('work', (_run, node) => node.sleep(500))
     await bed.found()
     const ids = Array.from({ length: 30 }, (_, i) => `task-${i}`)

@@ -3,17 +3,17 @@
 import { expect, onTestFinished } from 'vitest'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import type { StagedKind } from '../../../src/model/task/staged.ts'
-import { type BedNode, MeshBed, type MeshBedOptions, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, type MeshFixtureOptions, RANGES } from './bed.ts'
 
-export type BedHandlers = Record<string, NonNullable<Parameters<MeshBed['handle']>[1]>>
+export type FixtureHandlers = Record<string, NonNullable<Parameters<MeshFixture['handle']>[1]>>
 
 export const EXACTLY_ONCE = { guarantee: 'exactly-once' } as const
 export const AT_MOST_ONCE = { guarantee: 'at-most-once' } as const
 
-export class StrictBed extends MeshBed {
+export class StrictFixture extends MeshFixture {
   /** Starts three nodes, which end with the test. */
-  static async start(handlers: BedHandlers, options: MeshBedOptions = {}): Promise<StrictBed> {
-    const bed = new StrictBed(3, { routed: true, ...options })
+  static async start(handlers: FixtureHandlers, options: MeshFixtureOptions = {}): Promise<StrictFixture> {
+    const bed = new StrictFixture(3, { routed: true, ...options })
     onTestFinished(() => {
       for (const node of bed.up) node.crash()
       expect(bed.failures).toEqual([])
@@ -24,15 +24,15 @@ export class StrictBed extends MeshBed {
   }
 
   /** The API of a running node. */
-  get api(): BedNode['api'] {
-    return (this.up[0] as BedNode).api
+  get api(): FixtureNode['api'] {
+    return (this.up[0] as FixtureNode).api
   }
 
-  othersThan(node: BedNode): [BedNode, BedNode] {
-    return this.nodes.filter(each => each !== node) as [BedNode, BedNode]
+  othersThan(node: FixtureNode): [FixtureNode, FixtureNode] {
+    return this.nodes.filter(each => each !== node) as [FixtureNode, FixtureNode]
   }
 
-  isolate(node: BedNode): void {
+  isolate(node: FixtureNode): void {
     this.switch.partition(
       [node.host],
       this.othersThan(node).map(({ host }) => host),

@@ -1,13 +1,13 @@
 /** The places where strict changes meet records that are written without a commit. */
 
 import { expect, test, vi } from 'vitest'
-import { Pieces } from '../../../src/engine/runs/steps/pieces.ts'
+import { ResultChunks } from '../../../src/engine/runs/steps/pieces.ts'
 import { ByteWriter } from '../../../src/lib/bytes.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { CALLER_BYTES, writeDefinition } from '../../../src/model/task/definition.ts'
 import { policyText } from '../../../src/model/task/policy.ts'
 import { RANGES } from './bed.ts'
-import { EXACTLY_ONCE, idsOf, StrictBed } from './strict-bed.ts'
+import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-bed.ts'
 
 const TASK = { id: 't', name: 'work', ...EXACTLY_ONCE } as const
 /** Larger than one part of a report, and than a step result that stays in its record. */
@@ -35,7 +35,7 @@ test.each([
   ['at-least-once', 'exactly-once'],
   ['exactly-once', 'at-least-once'],
 ] as const)('importing a dead %s task as %s does not revive it', async (before, guarantee) => {
-  const bed = await StrictBed.start({
+  const bed = await StrictFixture.start({
     work: async run => {
       await run.step('first', () => 1)
       throw new Error('broken')
@@ -58,7 +58,7 @@ test.each([
 })
 
 test('an attempt is repeated if its node is lost while it replicates a report of several parts', async () => {
-  const bed = await StrictBed.start({
+  const bed = await StrictFixture.start({
     work: async (run, node) => {
       await run.step('load', () => node.sleep(1000).then(() => LARGE.repeat(3)))
       return run.attempt
@@ -83,7 +83,7 @@ test('an attempt is repeated if its node is lost while it replicates a report of
 
 test('a step that a detached attempt finishes after a cancel is compensated', async () => {
   const undone: string[] = []
-  const bed = await StrictBed.start({
+  const bed = await StrictFixture.start({
     work: async (run, node) => {
       await run.step('reserve', () => 1, { undo: () => void undone.push('reserve') })
       await run.step('charge', () => node.sleep(3000), { undo: () => void undone.push('charge') })
@@ -99,10 +99,10 @@ test('a step that a detached attempt finishes after a cancel is compensated', as
 })
 
 test('result chunks are removed although the first proposal to remove them is discarded', async () => {
-  const bed = await StrictBed.start({ work: async run => void (await run.step('load', () => LARGE)) })
-  const { sweep } = Pieces.prototype
-  using swept = vi.spyOn(Pieces.prototype, 'sweep').mockImplementationOnce(async function (
-    this: Pieces,
+  const bed = await StrictFixture.start({ work: async run => void (await run.step('load', () => LARGE)) })
+  const { sweep } = ResultChunks.prototype
+  using swept = vi.spyOn(ResultChunks.prototype, 'sweep').mockImplementationOnce(async function (
+    this: ResultChunks,
     ...args
   ) {
     const isDone = await sweep.apply(this, args)
@@ -118,7 +118,7 @@ test('result chunks are removed although the first proposal to remove them is di
 
 test.each([50, 150])('a step that ends %i ms into the commit of a cancel is compensated', async ms => {
   const undone: string[] = []
-  const bed = await StrictBed.start({
+  const bed = await StrictFixture.start({
     work: async (run, node) => {
       await run.step('charge', () => node.sleep(1000), { undo: () => void undone.push('charge') })
       await run.sleep('1h')

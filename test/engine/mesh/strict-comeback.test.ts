@@ -6,27 +6,27 @@
 import { afterEach, expect, test } from 'vitest'
 import type { Run } from '../../../src/api/handlers/run.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
-import { BEGAN_AT, type BedNode, MeshBed, type MeshBedOptions, RANGES } from './bed.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture, type MeshFixtureOptions, RANGES } from './bed.ts'
 
 const RANGE = rangeOf('t', RANGES)
 /** Other task IDs in the same range. */
 const BESIDE = Array.from({ length: 400 }, (_, i) => `t${i}`).filter(id => rangeOf(id, RANGES) === RANGE)
 const TASK = { name: 'work', id: 't', at: BEGAN_AT, guarantee: 'exactly-once' } as const
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(async () => {
   bed.switch.heal()
   await bed.stop()
 })
 
-const hostsBut = (node: BedNode) => bed.nodes.filter(each => each !== node).map(({ host }) => host)
+const hostsBut = (node: FixtureNode) => bed.nodes.filter(each => each !== node).map(({ host }) => host)
 
-function cutOff(node: BedNode): void {
+function cutOff(node: FixtureNode): void {
   bed.switch.partition([node.host], hostsBut(node))
 }
 
-function actsFor({ engine }: BedNode, id: string): boolean {
+function actsFor({ engine }: FixtureNode, id: string): boolean {
   const task = { range: rangeOf(id, RANGES), definition: { policy: { guarantee: 'exactly-once' } } } as const
   return engine.mesh?.ranges.owners.ownsTask(task) === true
 }
@@ -38,7 +38,7 @@ async function heal(): Promise<void> {
 }
 
 /** Adds a worker whose handler takes `ms` and returns the attempt number. */
-function serve(node: BedNode, ms: number): void {
+function serve(node: FixtureNode, ms: number): void {
   const work = async (run: Run): Promise<number> => {
     await node.sleep(ms)
     return run.attempt
@@ -50,8 +50,8 @@ function serve(node: BedNode, ms: number): void {
  * Starts attempt 1 of an exactly-once run on its owner, the only node with the handler. `told` collects the results
  * from run events.
  */
-async function begun(ms: number, options: MeshBedOptions = {}) {
-  bed = new MeshBed(3, { routed: true, ...options })
+async function begun(ms: number, options: MeshFixtureOptions = {}) {
+  bed = new MeshFixture(3, { routed: true, ...options })
   await bed.found()
   const told: unknown[] = []
   for (const { api } of bed.nodes) api.on('run', ({ run }) => void told.push(run.result))
@@ -101,13 +101,13 @@ test('a completion is reported late if no other node has acquired the epoch', as
  * Lets a second node acquire the epoch, then isolates it. The owner reconnects to the third node without learning of
  * that epoch. Returns the third node.
  */
-async function takenUnnoticed(owner: BedNode, id = 't'): Promise<BedNode> {
+async function takenUnnoticed(owner: FixtureNode, id = 't'): Promise<FixtureNode> {
   const others = bed.nodes.filter(node => node !== owner)
-  const acts = (node: BedNode): boolean => actsFor(node, id)
+  const acts = (node: FixtureNode): boolean => actsFor(node, id)
   cutOff(owner)
   await bed.clock.runUntil(() => others.some(acts), 15_000)
-  const second = others.find(acts) as BedNode
-  const third = others.find(node => node !== second) as BedNode
+  const second = others.find(acts) as FixtureNode
+  const third = others.find(node => node !== second) as FixtureNode
   third.crash()
   bed.switch.heal()
   cutOff(second)
@@ -117,8 +117,8 @@ async function takenUnnoticed(owner: BedNode, id = 't'): Promise<BedNode> {
 }
 
 test('a claim under a stale epoch does not invoke the handler', async () => {
-  bed = new MeshBed(3, { routed: true })
-  bed.handle('work', (_, node: BedNode) => node.sleep(40_000))
+  bed = new MeshFixture(3, { routed: true })
+  bed.handle('work', (_, node: FixtureNode) => node.sleep(40_000))
   await bed.found()
   const owner = bed.ownerOf('t')
   // Stagger the tasks so that Raft rejects the first claim while later claims are still replicating.
@@ -169,7 +169,7 @@ test('an acknowledged completion wins over an interim claim', async () => {
 })
 
 test('an acknowledged completion of a keyed task wins after its owner restarts', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   await bed.found()
   const given = { name: 'work', key: 'k', guarantee: 'exactly-once' } as const
   const { id } = await bed.call(node => node.schedule(given))
@@ -237,7 +237,7 @@ test('an acknowledged cancel wins over a completion on the isolated owner', asyn
   await bed.done(owner.api.freeze({ for: '1h', wait: false }))
   cutOff(owner)
   await bed.advance(30_000)
-  const other = bed.actingFor(RANGE).find(node => node !== owner) as BedNode
+  const other = bed.actingFor(RANGE).find(node => node !== owner) as FixtureNode
   expect(await bed.done(other.api.cancel('t'))).toBe(true)
   await heal()
   await expect(bed.done(task.result())).rejects.toMatchObject({ code: 'RUN_CANCELLED' })
@@ -260,7 +260,7 @@ test('a completion handed to the next owner wins over an interim claim', async (
 
 const CANCELLED = { code: 'RUN_CANCELLED' }
 
-async function newestRun(node: BedNode) {
+async function newestRun(node: FixtureNode) {
   const [run] = await bed.done(node.api.runs('t'))
   return run as NonNullable<typeof run>
 }
@@ -319,10 +319,10 @@ test("a cancel sent to the isolated owner ends the interim owner's attempt after
 })
 
 test('a cancel of an unclaimed run wins over a claim on the isolated owner', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   await bed.found()
   const owner = bed.ownerOf('t')
-  const other = bed.nodes.find(node => node !== owner) as BedNode
+  const other = bed.nodes.find(node => node !== owner) as FixtureNode
   await bed.done(other.api.schedule({ name: 'work', id: 't', every: '1h', guarantee: 'exactly-once' }))
   await bed.done(other.api.trigger('t'))
   await bed.advance(1000)
@@ -339,7 +339,7 @@ test('a cancel of an unclaimed run wins over a claim on the isolated owner', asy
 })
 
 test('result() reports RUN_CANCELLED from the moment a dead task is cancelled', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work', () => Promise.reject(new Error('no')))
   await bed.found()
   const { api } = bed.ownerOf('t')

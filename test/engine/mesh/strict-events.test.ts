@@ -3,10 +3,10 @@
 import { expect, test, vi } from 'vitest'
 import { Intents } from '../../../src/engine/mesh/ranges/intents.ts'
 import { StrictRanges } from '../../../src/protocols/consensus/strict-ranges.ts'
-import { EXACTLY_ONCE, StrictBed } from './strict-bed.ts'
+import { EXACTLY_ONCE, StrictFixture } from './strict-bed.ts'
 
 async function running() {
-  const bed = await StrictBed.start({ work: (_, node) => node.sleep(1000) })
+  const bed = await StrictFixture.start({ work: (_, node) => node.sleep(1000) })
   const emitters: number[] = []
   for (const { api, number } of bed.nodes) api.on('run', () => void emitters.push(number))
   await bed.done(bed.api.schedule({ id: 't', name: 'work', ...EXACTLY_ONCE }), 10_000)

@@ -2,16 +2,16 @@
 
 import { expect, test, vi } from 'vitest'
 import { ScheduleCalls } from '../../../src/engine/requests/schedule.ts'
-import { MeshRequests } from '../../../src/engine/store/mesh-request-log.ts'
+import { MeshRequestLog } from '../../../src/engine/store/mesh-request-log.ts'
 import { TaskStore } from '../../../src/engine/store/task-store.ts'
-import { AT_MOST_ONCE, EXACTLY_ONCE, StrictBed } from './strict-bed.ts'
+import { AT_MOST_ONCE, EXACTLY_ONCE, StrictFixture } from './strict-bed.ts'
 
 /** This many follow-ups reach both the run's own range and other ranges. */
 const NUMBERS = Array.from({ length: 60 }, (_, i) => i)
 
 async function start() {
   const sent: number[] = []
-  const bed = await StrictBed.start({
+  const bed = await StrictFixture.start({
     parent: async (run, node) => {
       await node.sleep(1000)
       for (const payload of NUMBERS) run.schedule({ name: 'text', payload, ...AT_MOST_ONCE })
@@ -52,15 +52,15 @@ test('receipts are hidden, and disappear even after a restart', async () => {
 
 test('a follow-up that is redelivered after its target has forgotten it does not run again', async () => {
   const sent: unknown[] = []
-  const bed = await StrictBed.start({
+  const bed = await StrictFixture.start({
     parent: run => void run.schedule({ name: 'text', payload: 'follow-up', ...AT_MOST_ONCE }),
     text: run => void sent.push(run.payload),
   })
   // The source never receives the acknowledgement, so it keeps delivering.
-  using acknowledged = vi.spyOn(ScheduleCalls.prototype, 'handedOn').mockReturnValue()
+  using acknowledged = vi.spyOn(ScheduleCalls.prototype, 'removeFromOutbox').mockReturnValue()
   // The ends of other tasks have displaced the follow-up from the recent results and the request log.
-  using _forgotten = vi.spyOn(TaskStore.prototype, 'lastLifeOf').mockReturnValue(undefined)
-  using _expired = vi.spyOn(MeshRequests.prototype, 'find').mockReturnValue(undefined)
+  using _forgotten = vi.spyOn(TaskStore.prototype, 'lastGenerationOf').mockReturnValue(undefined)
+  using _expired = vi.spyOn(MeshRequestLog.prototype, 'find').mockReturnValue(undefined)
   await bed.done(bed.api.schedule({ id: 't', name: 'parent', ...EXACTLY_ONCE }), 10_000)
   await bed.advance(200_000)
   expect(acknowledged.mock.calls.length).toBeGreaterThan(10)

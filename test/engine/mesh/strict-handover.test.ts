@@ -3,7 +3,7 @@
 import { describe, expect, test } from 'vitest'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { RANGES } from './bed.ts'
-import { AT_MOST_ONCE, EXACTLY_ONCE, idsOf, StrictBed } from './strict-bed.ts'
+import { AT_MOST_ONCE, EXACTLY_ONCE, idsOf, StrictFixture } from './strict-bed.ts'
 
 const IDS = idsOf('order', 12)
 const EFFECTS = ['charge', 'pack', 'label', 'invoice', 'thank']
@@ -15,7 +15,7 @@ const LARGE = 300_000
 /** Starts runs with steps, children, messages and a follow-up. Resolves while each run is in its first step. */
 async function startOrders(replicas: number) {
   const effects: string[] = []
-  const bed = await StrictBed.start(
+  const bed = await StrictFixture.start(
     {
       order: async (run, node) => {
         const perform = (name: string) =>
@@ -50,7 +50,7 @@ async function startOrders(replicas: number) {
   return { bed, expectEachEffectOnce }
 }
 
-async function restartTogether(bed: StrictBed): Promise<void> {
+async function restartTogether(bed: StrictFixture): Promise<void> {
   await bed.done(Promise.all(bed.nodes.map(({ engine }) => engine.stop(GRACE_MS))), 60_000)
   for (const node of bed.nodes) await node.stop()
   for (const node of bed.nodes) await bed.restart(node)
@@ -83,7 +83,7 @@ describe.each([3, 1])('with a replica count of %i', replicas => {
   })
 
   test('an at-most-once attempt that ends during a simultaneous stop keeps its result', async () => {
-    const bed = await StrictBed.start(
+    const bed = await StrictFixture.start(
       { work: (run, node) => node.sleep(2000 + 3000 * node.number).then(() => run.taskId) },
       { replicas },
     )
@@ -98,7 +98,7 @@ describe.each([3, 1])('with a replica count of %i', replicas => {
 describe('a detached attempt', () => {
   const TASK = { id: 't', name: 'work', ...EXACTLY_ONCE } as const
 
-  async function detach(bed: StrictBed): Promise<void> {
+  async function detach(bed: StrictFixture): Promise<void> {
     await bed.done(bed.api.schedule(TASK), 10_000)
     await bed.until(() => bed.entered.length === 1)
     bed.renewEpoch('t')
@@ -107,7 +107,7 @@ describe('a detached attempt', () => {
 
   test('stores a large step result, whose chunks are removed with the run', async () => {
     let calls = 0
-    const bed = await StrictBed.start({
+    const bed = await StrictFixture.start({
       work: async (run, node) => {
         const text = await run.step('load', () =>
           node.sleep(STEP_MS).then(() => String(++calls).repeat(LARGE)),
@@ -124,7 +124,7 @@ describe('a detached attempt', () => {
 
   test('is aborted by a cancel', async () => {
     let signal: AbortSignal | undefined
-    const bed = await StrictBed.start({
+    const bed = await StrictFixture.start({
       work: (run, node) => {
         signal = run.signal
         return node.sleep(STEP_MS)
@@ -139,7 +139,7 @@ describe('a detached attempt', () => {
 
   test('continues when its one-shot task is moved to another time', async () => {
     const aborted: boolean[] = []
-    const bed = await StrictBed.start({
+    const bed = await StrictFixture.start({
       work: (run, node) => node.sleep(STEP_MS).then(() => aborted.push(run.signal.aborted)),
     })
     await detach(bed)
@@ -151,7 +151,7 @@ describe('a detached attempt', () => {
 
 test('a child that ends while the only replica of its parent is down still reaches the parent', async () => {
   const children = Array.from({ length: 8 }, () => ({ name: 'child', ...EXACTLY_ONCE }))
-  const bed = await StrictBed.start(
+  const bed = await StrictFixture.start(
     { parent: async run => (await run.all(children)).length, child: (_, node) => node.sleep(2000) },
     { replicas: 1 },
   )
@@ -166,7 +166,7 @@ test('a child that ends while the only replica of its parent is down still reach
 })
 
 test('a detached child continues when its entry in the outbox of the parent is removed', async () => {
-  const bed = await StrictBed.start({
+  const bed = await StrictFixture.start({
     parent: run => run.all(IDS.map(payload => ({ name: 'child', payload, ...EXACTLY_ONCE }))),
     child: (run, node) => node.sleep(20_000).then(() => run.payload),
   })

@@ -2,16 +2,16 @@
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { Node } from '../../../src/api/types.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 import { EXACTLY_ONCE, idsOf } from './strict-bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(() => bed.stop())
 
 const IDS = idsOf('t', 8)
 const LATER = { after: '3m' }
-const on = <T>({ api }: BedNode, call: (node: Node) => Promise<T>) => bed.done(call(api), 30_000)
+const on = <T>({ api }: FixtureNode, call: (node: Node) => Promise<T>) => bed.done(call(api), 30_000)
 const strict = (options: object) => (node: Node) =>
   node.schedule(IDS.map(id => ({ id, name: 'strict', ...EXACTLY_ONCE, ...options })))
 const plain = (options: object) => (node: Node) =>
@@ -19,7 +19,7 @@ const plain = (options: object) => (node: Node) =>
 let strictStarts: string[]
 
 async function start(size: number): Promise<void> {
-  bed = new MeshBed(size, { routed: true, replicas: 2, segmentChangesMax: 20 })
+  bed = new MeshFixture(size, { routed: true, replicas: 2, segmentChangesMax: 20 })
   strictStarts = []
   bed.handle('plain', () => 'plain')
   bed.handle('strict', ({ taskId }) => {
@@ -30,11 +30,11 @@ async function start(size: number): Promise<void> {
 }
 
 /** Splits the mesh into halves. Returns a node of the half that can commit, and a node of the other half. */
-async function split(): Promise<[BedNode, BedNode]> {
+async function split(): Promise<[FixtureNode, FixtureNode]> {
   const hosts = bed.nodes.map(({ host }) => host)
   bed.switch.partition(hosts.slice(0, hosts.length / 2), hosts.slice(hosts.length / 2))
   await bed.advance(50_000)
-  const [first, last] = [bed.nodes[0], bed.nodes.at(-1)] as [BedNode, BedNode]
+  const [first, last] = [bed.nodes[0], bed.nodes.at(-1)] as [FixtureNode, FixtureNode]
   const probe = first.api.schedule({ name: 'plain', ...EXACTLY_ONCE }).catch(() => undefined)
   return (await bed.done(probe, 30_000)) === undefined ? [last, first] : [first, last]
 }

@@ -12,14 +12,14 @@
 import { readFileSync } from 'node:fs'
 import { gunzipSync } from 'node:zlib'
 import { expect, onTestFinished, test } from 'vitest'
-import { StrictBed } from './strict-bed.ts'
+import { StrictFixture } from './strict-bed.ts'
 
 const bytesOf = (text: string) => new Uint8Array(Buffer.from(text, 'base64'))
 
 test('a mesh finishes the commits that were in flight when its data was stored', async () => {
   const file = readFileSync(new URL('data/strict-commits.json.gz', import.meta.url))
   const disks = JSON.parse(gunzipSync(file).toString()) as Array<Array<[string, string]>>
-  const bed = new StrictBed(3, { routed: true })
+  const bed = new StrictFixture(3, { routed: true })
   onTestFinished(() => bed.stop())
   bed.handle('work', () => 'after')
   await bed.advance(60_000)

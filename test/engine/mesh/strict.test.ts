@@ -2,15 +2,15 @@
 
 import { afterEach, expect, test } from 'vitest'
 import type { Run } from '../../../src/api/handlers/run.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(async () => {
   await bed.stop()
 })
 
-const cutOff = (node: BedNode): void => {
+const cutOff = (node: FixtureNode): void => {
   const others = bed.nodes.filter(each => each !== node)
   bed.switch.partition(
     [node.host],
@@ -21,7 +21,7 @@ const cutOff = (node: BedNode): void => {
 const STRICT = ['exactly-once', 'at-most-once'] as const
 
 test.each(STRICT)('fencing tokens of an %s task increase strictly across a failover', async guarantee => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   const fences: string[] = []
   bed.handle('work', (run: Run) => void fences.push(run.fence as string))
   await bed.found()
@@ -35,14 +35,14 @@ test.each(STRICT)('fencing tokens of an %s task increase strictly across a failo
 })
 
 test('after a node crash, an exactly-once run is retried and an at-most-once run is unknown', async () => {
-  bed = new MeshBed(3, { routed: true })
-  bed.handle('slow', (_, node: BedNode) => node.sleep(4000))
+  bed = new MeshFixture(3, { routed: true })
+  bed.handle('slow', (_, node: FixtureNode) => node.sleep(4000))
   await bed.found()
   for (const guarantee of STRICT) {
     await bed.call(node => node.schedule({ name: 'slow', id: `t-${guarantee}`, guarantee }))
     await bed.advance(1000)
     const [entered] = bed.entered.filter(({ task }) => task === `t-${guarantee}`)
-    const node = bed.nodes.find(({ number }) => number === entered?.node) as BedNode
+    const node = bed.nodes.find(({ number }) => number === entered?.node) as FixtureNode
     node.crash()
     await bed.advance(8000)
     await bed.restart(node)
@@ -56,9 +56,9 @@ test('after a node crash, an exactly-once run is retried and an at-most-once run
 })
 
 test('an isolated node starts no strict run, and its active attempt is superseded', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   const owned: string[] = []
-  bed.handle('slow', async (run: Run, node: BedNode) => {
+  bed.handle('slow', async (run: Run, node: FixtureNode) => {
     await node.sleep(60_000)
     const asked = run.assertOwned().then(
       () => 'ours',
@@ -74,7 +74,7 @@ test('an isolated node starts no strict run, and its active attempt is supersede
     node.schedule({ name: 'work', id: 'long-2', after: 30_000, guarantee: 'exactly-once' }),
   )
   await bed.advance(1000)
-  const first = bed.nodes.find(({ number }) => number === bed.entered[0]?.node) as BedNode
+  const first = bed.nodes.find(({ number }) => number === bed.entered[0]?.node) as FixtureNode
   cutOff(first)
   await bed.advance(50_000)
   expect(bed.entered.filter(({ task }) => task === 'long-2')).toHaveLength(1)
@@ -94,10 +94,10 @@ test.each([
 ] as const)(
   'after a node $away, only the newest attempt of an $guarantee run passes assertOwned',
   async each => {
-    bed = new MeshBed(3, { routed: true })
+    bed = new MeshFixture(3, { routed: true })
     const told: string[] = []
     let isOver = false
-    bed.handle('transfer', async (run: Run, node: BedNode) => {
+    bed.handle('transfer', async (run: Run, node: FixtureNode) => {
       while (!isOver) {
         const code = await run.assertOwned().then(
           () => 'counts',
@@ -112,7 +112,7 @@ test.each([
     const owner = bed.ownerOf('t')
     await bed.done(owner.api.schedule({ name: 'transfer', id: 't', guarantee: each.guarantee }))
     await bed.advance(1000)
-    const first = bed.nodes.find(({ number }) => number === bed.entered[0]?.node) as BedNode
+    const first = bed.nodes.find(({ number }) => number === bed.entered[0]?.node) as FixtureNode
     if (each.away === 'slept') first.pause(true)
     else cutOff(first)
     for (let i = 0; i < 600 && bed.entered.length < 2; i++) await bed.advance(100)
@@ -128,9 +128,9 @@ test.each([
 )
 
 test('assertOwned rejects with UNCONFIRMED on an isolated node', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   const told: string[] = []
-  bed.handle('transfer', async (run: Run, node: BedNode) => {
+  bed.handle('transfer', async (run: Run, node: FixtureNode) => {
     if (run.attempt > 1) return
     // Wait until the start is replicated.
     await node.sleep(200)
@@ -148,14 +148,14 @@ test('assertOwned rejects with UNCONFIRMED on an isolated node', async () => {
 })
 
 test('an acknowledged cancel prevents the run on both sides of a partition', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work')
   await bed.found()
   await bed.call(node => node.schedule({ name: 'work', id: 't', after: 30_000, guarantee: 'exactly-once' }))
   const owner = bed.ownerOf('t')
   cutOff(owner)
   await bed.advance(15_000)
-  const other = bed.nodes.find(node => node !== owner) as BedNode
+  const other = bed.nodes.find(node => node !== owner) as FixtureNode
   expect(await bed.done(other.api.cancel('t'), 20_000)).toBe(true)
   await bed.advance(40_000)
   bed.switch.heal()
@@ -165,7 +165,7 @@ test('an acknowledged cancel prevents the run on both sides of a partition', asy
 })
 
 test('strict tasks resume within seconds of recover(), including on non-voters', async () => {
-  bed = new MeshBed(7, { routed: true })
+  bed = new MeshFixture(7, { routed: true })
   bed.handle('work')
   await bed.found()
   const ids = Array.from({ length: 40 }, (_, i) => `t${i}`)
@@ -173,8 +173,8 @@ test('strict tasks resume within seconds of recover(), including on non-voters',
   await bed.call(node => node.schedule(tasks))
   const voters = (await bed.call(node => node.status())).mesh?.strict?.voters ?? []
   const [left, ...lost] = bed.nodes.filter(({ host }) => voters.includes(host.name)) as [
-    BedNode,
-    ...BedNode[],
+    FixtureNode,
+    ...FixtureNode[],
   ]
   expect(lost).toHaveLength(2)
   // Wait until each task has three replicas.
@@ -188,14 +188,14 @@ test('strict tasks resume within seconds of recover(), including on non-voters',
 })
 
 test('without a majority only at-least-once tasks run, and strict calls name the missing nodes', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work')
   await bed.found()
   await bed.call(node =>
     node.schedule({ name: 'work', id: 'strict', after: 20_000, guarantee: 'exactly-once' }),
   )
   await bed.call(node => node.schedule({ name: 'work', id: 'plain', after: 20_000 }))
-  const [last, ...others] = bed.nodes as [BedNode, BedNode, BedNode]
+  const [last, ...others] = bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
   for (const node of others) node.crash()
   await bed.advance(60_000)
   expect(bed.entered.map(({ task }) => task)).toEqual(['plain'])
@@ -211,7 +211,7 @@ test('without a majority only at-least-once tasks run, and strict calls name the
 })
 
 test('a strict follow-up is created when its parent completes, and runs once', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('first', run => {
     for (let i = 0; i < 4; i++) run.schedule({ name: 'second', guarantee: 'at-most-once' })
   })

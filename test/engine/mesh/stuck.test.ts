@@ -1,10 +1,10 @@
 /** Replicas converge soon after stalled connections recover. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type Disturbance, SILENCE_MS } from '../../../sim/network/link.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type LinkFault, SILENCE_MS } from '../../../sim/network/link.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(async () => {
   bed.switch.heal()
@@ -12,7 +12,7 @@ afterEach(async () => {
 })
 
 /** Disturbs all links for `ms` while scheduling tasks. */
-async function disturbed(disturbance: Disturbance, ms: number, gapMs?: number): Promise<void> {
+async function disturbed(disturbance: LinkFault, ms: number, gapMs?: number): Promise<void> {
   const hosts = bed.nodes.map(({ host }) => host)
   const end = bed.switch.disturb(hosts, hosts, disturbance)
   await busy(ms, gapMs)
@@ -31,7 +31,7 @@ async function busy(ms: number, gapMs = 100): Promise<void> {
 }
 
 async function found(size: number): Promise<void> {
-  bed = new MeshBed(size)
+  bed = new MeshFixture(size)
   bed.handle('work')
   await bed.found()
 }
@@ -50,7 +50,7 @@ test('replicas converge with the same membership after one direction of a link s
   await found(3)
   const views = (): string[] => bed.nodes.map(node => node.engine.mesh?.status().view ?? '')
   const before = views()
-  const [first, second] = bed.nodes as [BedNode, BedNode]
+  const [first, second] = bed.nodes as [FixtureNode, FixtureNode]
   const end = bed.switch.disturb([first.host], [second.host], { slower: 600_000 })
   await busy(1000)
   end()

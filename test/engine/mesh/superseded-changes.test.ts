@@ -5,27 +5,27 @@ import type { Node } from '../../../src/api/types.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import type { Dot } from '../../../src/model/task/versions.ts'
 import type { RangeReplica } from '../../../src/protocols/replication/range/range-replica.ts'
-import { type BedNode, MeshBed, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, RANGES } from './bed.ts'
 
 const RANGE = rangeOf('t', RANGES)
 
-let bed: MeshBed
-let loser: BedNode
-let winner: BedNode
+let bed: MeshFixture
+let loser: FixtureNode
+let winner: FixtureNode
 let received: Array<[node: number, message: unknown]>
 
-const replicaOf = ({ engine }: BedNode) => engine.mesh?.ranges.replica(RANGE) as RangeReplica
-const recordsOf = (node: BedNode) => replicaOf(node).parts.host.records
-const copyFrom = (node: BedNode) => recordsOf(node).encodeRecord(RANGE, 't') as Uint8Array
-const taskAt = ({ api }: BedNode) => bed.done(api.task('t'))
+const replicaOf = ({ engine }: FixtureNode) => engine.mesh?.ranges.replica(RANGE) as RangeReplica
+const recordsOf = (node: FixtureNode) => replicaOf(node).parts.host.records
+const copyFrom = (node: FixtureNode) => recordsOf(node).encodeRecord(RANGE, 't') as Uint8Array
+const taskAt = ({ api }: FixtureNode) => bed.done(api.task('t'))
 
-async function create({ api }: BedNode, requestId: string): Promise<void> {
+async function create({ api }: FixtureNode, requestId: string): Promise<void> {
   await bed.done(api.schedule({ id: 't', name: 'listen' }, { requestId }))
   await bed.advance(1000)
 }
 
 /** Returns a list that collects the node's changes from now on. */
-function recordChanges(node: BedNode): Uint8Array[] {
+function recordChanges(node: FixtureNode): Uint8Array[] {
   const changes: Uint8Array[] = []
   const replica = replicaOf(node)
   const wrote = replica.wrote.bind(replica)
@@ -50,13 +50,13 @@ async function change(call: (node: Node) => Promise<unknown>): Promise<() => Pro
 }
 
 beforeEach(async () => {
-  bed = new MeshBed(2, { routed: true, replicas: 2 })
+  bed = new MeshFixture(2, { routed: true, replicas: 2 })
   received = []
   bed.handle('listen', async (run, { number }) => {
     received.push([number, await run.waitFor('go')])
   })
   await bed.found()
-  ;[loser, winner] = bed.nodes as [BedNode, BedNode]
+  ;[loser, winner] = bed.nodes as [FixtureNode, FixtureNode]
   bed.switch.partition([loser.host], [winner.host])
   await bed.advance(40_000)
   await create(loser, 'first')

@@ -1,17 +1,17 @@
 /** Two owners have created the same task. The runs of the losing generation belong to the run history on every replica. */
 
 import { expect, onTestFinished, test } from 'vitest'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
 test.each(['active', 'cancelled'])(
   'every node lists the runs of a generation that loses to one that is %s',
   async state => {
-    const bed = new MeshBed(2, { routed: true, replicas: 2 })
+    const bed = new MeshFixture(2, { routed: true, replicas: 2 })
     onTestFinished(() => bed.stop())
     bed.handle('work')
     await bed.found()
     await bed.advance(10_000)
-    const [loser, winner] = bed.nodes as [BedNode, BedNode]
+    const [loser, winner] = bed.nodes as [FixtureNode, FixtureNode]
     bed.switch.partition([loser.host], [winner.host])
     await bed.advance(10_000)
     await bed.done(loser.api.schedule({ id: 't', name: 'work' }), 20_000)
@@ -28,7 +28,7 @@ test.each(['active', 'cancelled'])(
   },
 )
 
-async function completedTasks({ api }: BedNode): Promise<string[]> {
+async function completedTasks({ api }: FixtureNode): Promise<string[]> {
   const tasks: string[] = []
   for await (const { task } of api.runs({ state: 'completed' })) tasks.push(task)
   return tasks

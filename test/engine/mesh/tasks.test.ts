@@ -3,9 +3,9 @@
 import { afterEach, describe, expect, test } from 'vitest'
 import type { RangeInspection } from '../../../src/engine/mesh/ranges/ranges.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
-import { BEGAN_AT, type BedNode, MeshBed, RANGES } from './bed.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture, RANGES } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(async () => {
   await bed?.stop()
@@ -13,7 +13,7 @@ afterEach(async () => {
 
 describe('a mesh of three', () => {
   test('runs each task once and keeps its replicas equal', async () => {
-    bed = new MeshBed(3)
+    bed = new MeshFixture(3)
     bed.handle('work')
     await bed.found()
     const tasks = []
@@ -25,7 +25,7 @@ describe('a mesh of three', () => {
   })
 
   test('runs every occurrence of a recurring task when its owner crashes', async () => {
-    bed = new MeshBed(3)
+    bed = new MeshFixture(3)
     bed.handle('tick')
     await bed.found()
     await bed.call(node => node.schedule({ name: 'tick', id: 'every', every: 1000, anchor: BEGAN_AT }))
@@ -43,8 +43,8 @@ describe('a mesh of three', () => {
   })
 
   test('retries the attempt of a crashed node once, with the same idempotency key', async () => {
-    bed = new MeshBed(3)
-    bed.handle('slow', (_, node: BedNode) => node.sleep(3000))
+    bed = new MeshFixture(3)
+    bed.handle('slow', (_, node: FixtureNode) => node.sleep(3000))
     await bed.found()
     await bed.call(node => node.schedule({ name: 'slow', id: 'long', after: 100 }))
     await bed.advance(1000)
@@ -58,7 +58,7 @@ describe('a mesh of three', () => {
   })
 
   test('keeps acknowledged tasks after a power cut on all nodes', async () => {
-    bed = new MeshBed(3, { segmentChangesMax: 8 })
+    bed = new MeshFixture(3, { segmentChangesMax: 8 })
     bed.handle('work')
     await bed.found()
     for (let i = 0; i < 40; i++)
@@ -75,12 +75,12 @@ describe('a mesh of three', () => {
   })
 
   test('restores all replicas on a node that lost its disk', async () => {
-    bed = new MeshBed(3, { segmentChangesMax: 8 })
+    bed = new MeshFixture(3, { segmentChangesMax: 8 })
     bed.handle('work')
     await bed.found()
     for (let i = 0; i < 40; i++)
       await bed.call(node => node.schedule({ name: 'work', id: `t${i}`, after: 300_000 }))
-    const [first] = bed.nodes as [BedNode]
+    const [first] = bed.nodes as [FixtureNode]
     first.crash()
     first.wipe()
     await bed.restart(first)
@@ -90,7 +90,7 @@ describe('a mesh of three', () => {
   })
 
   test('does not start a task after an acknowledged cancel', async () => {
-    bed = new MeshBed(3)
+    bed = new MeshFixture(3)
     bed.handle('work')
     await bed.found()
     await bed.call(node => node.schedule({ name: 'work', id: 'never', after: 2000 }))
@@ -101,7 +101,7 @@ describe('a mesh of three', () => {
   })
 
   test('a follow-up of another range runs once', async () => {
-    bed = new MeshBed(3)
+    bed = new MeshFixture(3)
     bed.handle('first', async run => {
       for (let i = 0; i < 5; i++) await run.schedule({ name: 'second' })
     })
@@ -116,7 +116,7 @@ describe('a mesh of three', () => {
   })
 
   test('starts a follow-up in another range within 5 ms', async () => {
-    bed = new MeshBed(3)
+    bed = new MeshFixture(3)
     bed.handle('first', async run => {
       for (let i = 0; i < 5; i++) await run.schedule({ name: 'second' })
     })
@@ -135,7 +135,7 @@ describe('a mesh of three', () => {
   })
 
   test('hands over the ranges of a stopping node without long delays or duplicate runs', async () => {
-    bed = new MeshBed(3)
+    bed = new MeshFixture(3)
     bed.handle('tick')
     await bed.found()
     await bed.call(node => node.schedule({ name: 'tick', id: 'every', every: 200, anchor: BEGAN_AT }))
@@ -151,7 +151,7 @@ describe('a mesh of three', () => {
 
 describe('a mesh that grows', () => {
   test('runs each task once while a second node joins', async () => {
-    bed = new MeshBed(1)
+    bed = new MeshFixture(1)
     bed.handle('work')
     await bed.found()
     const tasks = Array.from({ length: 400 }, (_, i) => ({ name: 'work', id: `t${i}`, after: 5 * i }))
@@ -169,7 +169,7 @@ describe('a mesh that grows', () => {
   })
 
   test('copies ranges to a joining node, which then owns some of them', async () => {
-    bed = new MeshBed(3, { segmentChangesMax: 8 })
+    bed = new MeshFixture(3, { segmentChangesMax: 8 })
     bed.handle('work')
     await bed.found()
     for (let i = 0; i < 60; i++)
@@ -198,7 +198,7 @@ describe('a mesh that grows and shrinks', () => {
   // A former replica retains a record with an open run. The run finishes, and the current replicas prune it. When the
   // former replica rejoins the list, it must drop the stale run instead of running it again.
   test('trace 47: does not repeat a run that finished while a returning replica was out of the list', async () => {
-    bed = new MeshBed(3)
+    bed = new MeshFixture(3)
     bed.handle('flaky', run => {
       if (run.attempt === 1) throw new Error('not yet')
     })
@@ -210,7 +210,7 @@ describe('a mesh that grows and shrinks', () => {
     for (const id of ids) await bed.call(node => node.trigger(id))
     await bed.advance(1000)
     // The third node retains its former ranges, because it cannot confirm that the fourth has copied them.
-    const third = bed.nodes[2] as BedNode
+    const third = bed.nodes[2] as FixtureNode
     const fourth = bed.add()
     bed.switch.partition([third.host], [fourth.host])
     await bed.restart(fourth)

@@ -2,16 +2,16 @@
 
 import { afterEach, expect, test } from 'vitest'
 import type { MeshEvent, WatchFilter } from '../../../src/api/types.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(async () => {
   bed.switch.heal()
   await bed.stop()
 })
 
-function watched(node: BedNode, filter?: WatchFilter): MeshEvent[] {
+function watched(node: FixtureNode, filter?: WatchFilter): MeshEvent[] {
   const events: MeshEvent[] = []
   const watch = async (): Promise<void> => {
     for await (const event of node.api.watch(filter)) events.push(event)
@@ -21,21 +21,21 @@ function watched(node: BedNode, filter?: WatchFilter): MeshEvent[] {
 }
 
 async function meshOf(size: number): Promise<void> {
-  bed = new MeshBed(size, { routed: true })
+  bed = new MeshFixture(size, { routed: true })
   bed.handle('work')
   await bed.found()
 }
 
 const schedule = (from: number, count: number): Promise<unknown> =>
   bed.done(
-    (bed.up[0] as BedNode).api.schedule(
+    (bed.up[0] as FixtureNode).api.schedule(
       Array.from({ length: count }, (_, i) => ({ name: 'work', id: `t${from + i}`, after: 100 })),
     ),
   )
 
 test('a watcher receives each run event of every node once', async () => {
   await meshOf(4)
-  const events = watched(bed.nodes[3] as BedNode, { types: ['run'] })
+  const events = watched(bed.nodes[3] as FixtureNode, { types: ['run'] })
   await bed.advance(1000)
   await schedule(0, 50)
   await bed.advance(1000)
@@ -50,7 +50,7 @@ test('nodes produce events only while some node has a watcher', async () => {
   const watchers = () => bed.nodes.map(({ engine }) => engine.events.watcher !== undefined)
   expect(watchers()).toEqual([false, false, false])
   const aborts = new AbortController()
-  watched(bed.nodes[0] as BedNode, { signal: aborts.signal })
+  watched(bed.nodes[0] as FixtureNode, { signal: aborts.signal })
   await bed.advance(500)
   expect(watchers()).toEqual([true, true, true])
   aborts.abort()
@@ -60,7 +60,7 @@ test('nodes produce events only while some node has a watcher', async () => {
 
 test('events lost in a partition are reported as a gap, and delivery resumes', async () => {
   await meshOf(3)
-  const events = watched(bed.nodes[0] as BedNode, { types: ['run'] })
+  const events = watched(bed.nodes[0] as FixtureNode, { types: ['run'] })
   await bed.advance(1000)
   await schedule(0, 30)
   await bed.advance(1000)
@@ -68,7 +68,7 @@ test('events lost in a partition are reported as a gap, and delivery resumes', a
   const [first, ...others] = bed.nodes.map(({ host }) => host)
   bed.switch.partition([first as (typeof others)[0]], others)
   await bed.advance(3000)
-  const far = bed.nodes[1] as BedNode
+  const far = bed.nodes[1] as FixtureNode
   const tasks = Array.from({ length: 30 }, (_, i) => ({ name: 'work', id: `c${i}` }))
   const calls = tasks.map(task => far.api.schedule(task).catch(() => undefined))
   await bed.advance(20_000)
@@ -85,10 +85,10 @@ test('events lost in a partition are reported as a gap, and delivery resumes', a
 
 test('runs that finish during a storage outage are reported after it ends', async () => {
   await meshOf(3)
-  const events = watched(bed.nodes[0] as BedNode, { types: ['run'] })
+  const events = watched(bed.nodes[0] as FixtureNode, { types: ['run'] })
   await bed.advance(1000)
   const tasks = Array.from({ length: 30 }, (_, i) => ({ name: 'work', id: `t${i}`, after: 5000 }))
-  await bed.done((bed.nodes[0] as BedNode).api.schedule(tasks))
+  await bed.done((bed.nodes[0] as FixtureNode).api.schedule(tasks))
   for (const node of bed.nodes) node.fillDisk(true)
   await bed.advance(40_000)
   expect(bed.entered).toHaveLength(30)
@@ -99,10 +99,10 @@ test('runs that finish during a storage outage are reported after it ends', asyn
 })
 
 test('a strict run whose range moves produces one event or is counted in a gap', async () => {
-  bed = new MeshBed(3, { routed: true })
+  bed = new MeshFixture(3, { routed: true })
   bed.handle('work', (_, node) => node.sleep(20_000))
   await bed.found()
-  const first = bed.nodes[0] as BedNode
+  const first = bed.nodes[0] as FixtureNode
   const events = watched(first, { types: ['run'] })
   await bed.advance(1000)
   const ids = Array.from({ length: 30 }, (_, i) => `t${i}`)

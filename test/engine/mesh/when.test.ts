@@ -3,14 +3,14 @@
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
 import { ScheduleCalls } from '../../../src/engine/requests/schedule.ts'
-import { type BedNode, MeshBed, type MeshBedOptions, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, type MeshFixtureOptions, RANGES } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(() => bed.stop())
 
-async function founded(size: number, options: MeshBedOptions = {}): Promise<void> {
-  bed = new MeshBed(size, { routed: true, ...options })
+async function founded(size: number, options: MeshFixtureOptions = {}): Promise<void> {
+  bed = new MeshFixture(size, { routed: true, ...options })
   bed.handle('work')
   await bed.found()
 }
@@ -23,7 +23,7 @@ async function complete(...ids: string[]): Promise<void> {
 async function marks(): Promise<number> {
   let count = 0
   for (let range = 0; range < RANGES; range++) {
-    const { records } = await bed.done((bed.nodes[0] as BedNode).engine.mesh!.ranges.inspect(range))
+    const { records } = await bed.done((bed.nodes[0] as FixtureNode).engine.mesh!.ranges.inspect(range))
     count += [...records.keys()].filter(id => id.startsWith('~when/')).length
   }
   return count
@@ -58,7 +58,7 @@ test('a restarted node loads all markers even if the due loader is full', async 
     node.schedule(ids.map(id => ({ id: `report-${id}`, name: 'work', when: { all: [id] } }))),
   )
   await bed.call(node => node.schedule(Array.from({ length: 200 }, () => ({ name: 'work', after: '20s' }))))
-  const node = bed.nodes[0] as BedNode
+  const node = bed.nodes[0] as FixtureNode
   await node.stop()
   await bed.restart(node)
   await complete(...ids)

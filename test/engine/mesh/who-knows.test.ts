@@ -2,9 +2,9 @@
 
 import { afterEach, expect, test } from 'vitest'
 import type { Task } from '../../../src/api/types.ts'
-import { type BedNode, MeshBed } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './bed.ts'
 
-let bed: MeshBed
+let bed: MeshFixture
 
 afterEach(async () => {
   bed.switch.heal()
@@ -13,14 +13,14 @@ afterEach(async () => {
 
 const IDS = Array.from({ length: 24 }, (_, i) => `t${i}`)
 
-async function founded(): Promise<[BedNode, BedNode, BedNode]> {
-  bed = new MeshBed(3, { routed: true, segmentChangesMax: 8 })
+async function founded(): Promise<[FixtureNode, FixtureNode, FixtureNode]> {
+  bed = new MeshFixture(3, { routed: true, segmentChangesMax: 8 })
   bed.handle('work', run => run.taskId)
   await bed.found()
-  return bed.nodes as [BedNode, BedNode, BedNode]
+  return bed.nodes as [FixtureNode, FixtureNode, FixtureNode]
 }
 
-function scheduled({ api }: BedNode, after = 0): Promise<Task[]> {
+function scheduled({ api }: FixtureNode, after = 0): Promise<Task[]> {
   return bed.done(api.schedule(IDS.map(id => ({ name: 'work', id, after }))) as Promise<Task[]>)
 }
 

@@ -6,7 +6,7 @@
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import { Forwarder, type ForwarderOptions } from '../../../src/engine/mesh/peers/forwarder.ts'
 import type { LinkResponder, PeerLink } from '../../../src/engine/mesh/peers/links.ts'
-import { RefusalEpochs, type Round } from '../../../src/engine/requests/call-order.ts'
+import { RejectedRounds, type Round } from '../../../src/engine/requests/call-order.ts'
 import type { Client, TaskRequest } from '../../../src/engine/requests/request-router.ts'
 import type { Results } from '../../../src/engine/requests/schedule.ts'
 import { CarillonError } from '../../../src/errors.ts'
@@ -24,7 +24,7 @@ interface Asked {
 }
 
 export class StubLink {
-  readonly #bed: ForwarderBed
+  readonly #bed: ForwarderFixture
   readonly node: string
   readonly pending = new Map<number, Asked>()
   isOpen = true
@@ -33,9 +33,9 @@ export class StubLink {
   heard: () => void = () => undefined
   #next = 1
   /** The rejection state of the remote session. */
-  readonly #refusalEpochs = new RefusalEpochs()
+  readonly #refusalEpochs = new RejectedRounds()
 
-  constructor(bed: ForwarderBed, node: string) {
+  constructor(bed: ForwarderFixture, node: string) {
     this.#bed = bed
     this.node = node
   }
@@ -122,7 +122,7 @@ export class StubClient implements Client {
   }
 }
 
-export class ForwarderBed {
+export class ForwarderFixture {
   readonly clock = new VirtualClock()
   readonly links = new Map<string, StubLink>()
   /** The owner of each range. 'here' is the local node. */
@@ -176,7 +176,7 @@ export class ForwarderBed {
       },
       {
         callDeadlineMs: DEADLINE_MS,
-        again: { firstMs: 20, mostMs: 100 },
+        again: { firstMs: 20, maxMs: 100 },
         callsMax: 1e6,
         bytesMax: 1e9,
         ...options,
@@ -211,7 +211,7 @@ export class ForwarderBed {
       own = new CarillonError('NOT_OWNER', `not ${node}`, { owner: this.hint(range) })
     else if (isNew && this.closing.has(node)) own = new CarillonError('CLOSED', `${node} is closing`)
     else if (isNew && this.full.has(node)) own = new CarillonError('STORE_FULL', `${node} has no room`)
-    const refusal = key.endsWith('?') ? round.question(range, own) : round.change(range, own)
+    const refusal = key.endsWith('?') ? round.checkQuery(range, own) : round.checkChange(range, own)
     if (refusal !== undefined) return refusal
     if (key.endsWith('?')) this.seen.set(key, this.done.length)
     else if (!this.#doneSet.has(key)) {

@@ -1,7 +1,7 @@
 /** Tests how an owner merges the responses of other nodes about a task that it does not know. */
 
 import { expect, test } from 'vitest'
-import { isOpenRemotely, remoteEnd, runsElsewhere } from '../../../src/engine/requests/merged-answers.ts'
+import { isOpenRemotely, remoteResult, remoteRuns } from '../../../src/engine/requests/merged-answers.ts'
 import type { RunView, TaskView } from '../../../src/model/task/views.ts'
 import type { KnownTask } from '../../../src/model/wire/calls.ts'
 
@@ -33,29 +33,29 @@ test.each([
   ['it recurs', known({ task: task(every), runs: [run(5, 'completed')] }), 'open'],
   ['it is dead', known({ task: task({ state: 'dead', nextAt: null }), runs: [run(5, 'failed')] }), 't@5'],
   ['a node has not responded', { ...known({}), isWhole: false }, 'open'],
-])('remoteEnd determines the outcome of a task when %s', (_, elsewhere, wanted) => {
-  const end = remoteEnd('t', elsewhere)
+])('remoteResult determines the outcome of a task when %s', (_, elsewhere, wanted) => {
+  const end = remoteResult('t', elsewhere)
   expect(typeof end === 'object' ? end.id : end).toBe(wanted)
   expect(isOpenRemotely(elsewhere)).toBe(wanted === 'open')
 })
 
-test('remoteEnd with a run ID considers only that run', () => {
+test('remoteResult with a run ID considers only that run', () => {
   const elsewhere = known(
     { runs: [run(9, 'running'), run(5, 'completed')] },
     { task: task({ ...every, nextAt: 12 }) },
   )
-  expect(remoteEnd('t@5', elsewhere)).toMatchObject({ id: 't@5' })
-  expect(remoteEnd('t@9', elsewhere)).toBe('open')
-  expect(remoteEnd('t@12', elsewhere)).toBe('open')
-  expect(remoteEnd('t@7', elsewhere)).toBeUndefined()
+  expect(remoteResult('t@5', elsewhere)).toMatchObject({ id: 't@5' })
+  expect(remoteResult('t@9', elsewhere)).toBe('open')
+  expect(remoteResult('t@12', elsewhere)).toBe('open')
+  expect(remoteResult('t@7', elsewhere)).toBeUndefined()
 })
 
 test('merged runs are unique and newest first, and finished states win', () => {
   const elsewhere = known({ runs: [run(9, 'running'), run(5, 'completed')] }, { runs: [run(9, 'failed')] })
-  expect(runsElsewhere(elsewhere)?.map(({ id, state }) => `${id} ${state}`)).toEqual([
+  expect(remoteRuns(elsewhere)?.map(({ id, state }) => `${id} ${state}`)).toEqual([
     't@9 failed',
     't@5 completed',
   ])
-  expect(runsElsewhere(known({ task: task({}) }))).toEqual([])
-  expect(runsElsewhere(known({}))).toBeUndefined()
+  expect(remoteRuns(known({ task: task({}) }))).toEqual([])
+  expect(remoteRuns(known({}))).toBeUndefined()
 })

@@ -53,8 +53,8 @@ function asker(): { answered: unknown[]; refused: unknown[]; answer: () => void;
 test('a result call abandoned during the read leaves no waiter', async () => {
   const { calls, read } = slowCalls()
   const who = asker()
-  void calls.answer(who, 1, { method: 'result', id: 't' }, NO_ROUND)
-  await calls.answer(who, 2, { method: 'forget', call: 1 }, NO_ROUND)
+  void calls.handle(who, 1, { method: 'result', id: 't' }, NO_ROUND)
+  await calls.handle(who, 2, { method: 'forget', call: 1 }, NO_ROUND)
   await read()
   calls.results.released(new Set([0]))
   expect(who.refused).toEqual([])
@@ -63,7 +63,7 @@ test('a result call abandoned during the read leaves no waiter', async () => {
 test('a result call is rejected once if the range moves during the read', async () => {
   const { calls, read } = slowCalls()
   const who = asker()
-  void calls.answer(who, 1, { method: 'result', id: 't' }, NO_ROUND)
+  void calls.handle(who, 1, { method: 'result', id: 't' }, NO_ROUND)
   calls.results.released(new Set([0]))
   expect(who.refused).toMatchObject([[1, { code: 'NOT_OWNER' }]])
   await read()

@@ -3,34 +3,34 @@
  */
 
 import { expect, test } from 'vitest'
-import { RefusalEpochs } from '../../../src/engine/requests/call-order.ts'
+import { RejectedRounds } from '../../../src/engine/requests/call-order.ts'
 import { CarillonError } from '../../../src/errors.ts'
 
 const NOT_OWNER = new CarillonError('NOT_OWNER', 'another node acts')
 
 test('a rejected change blocks its range for that round and earlier rounds', () => {
-  const refusalEpochs = new RefusalEpochs()
-  expect(refusalEpochs.at(3).change(7, undefined)).toBeUndefined()
-  expect(refusalEpochs.at(3).change(7, NOT_OWNER)).toBe(NOT_OWNER)
+  const refusalEpochs = new RejectedRounds()
+  expect(refusalEpochs.at(3).checkChange(7, undefined)).toBeUndefined()
+  expect(refusalEpochs.at(3).checkChange(7, NOT_OWNER)).toBe(NOT_OWNER)
   for (const number of [0, 2, 3]) {
-    expect(refusalEpochs.at(number).change(7, undefined)?.code).toBe('NOT_OWNER')
-    expect(refusalEpochs.at(number).question(7, undefined)?.code).toBe('NOT_OWNER')
+    expect(refusalEpochs.at(number).checkChange(7, undefined)?.code).toBe('NOT_OWNER')
+    expect(refusalEpochs.at(number).checkQuery(7, undefined)?.code).toBe('NOT_OWNER')
   }
-  expect(refusalEpochs.at(4).change(7, undefined)).toBeUndefined()
-  expect(refusalEpochs.at(0).change(8, undefined)).toBeUndefined()
+  expect(refusalEpochs.at(4).checkChange(7, undefined)).toBeUndefined()
+  expect(refusalEpochs.at(0).checkChange(8, undefined)).toBeUndefined()
 })
 
 test('rejections in earlier rounds do not change which rounds are blocked', () => {
-  const refusalEpochs = new RefusalEpochs()
-  refusalEpochs.at(5).change(7, NOT_OWNER)
-  refusalEpochs.at(2).change(7, NOT_OWNER)
-  refusalEpochs.at(4).change(7, undefined)
-  expect(refusalEpochs.at(6).change(7, undefined)).toBeUndefined()
-  expect(refusalEpochs.at(5).change(7, undefined)?.code).toBe('NOT_OWNER')
+  const refusalEpochs = new RejectedRounds()
+  refusalEpochs.at(5).checkChange(7, NOT_OWNER)
+  refusalEpochs.at(2).checkChange(7, NOT_OWNER)
+  refusalEpochs.at(4).checkChange(7, undefined)
+  expect(refusalEpochs.at(6).checkChange(7, undefined)).toBeUndefined()
+  expect(refusalEpochs.at(5).checkChange(7, undefined)?.code).toBe('NOT_OWNER')
 })
 
 test('a rejected query does not block changes', () => {
-  const refusalEpochs = new RefusalEpochs()
-  expect(refusalEpochs.at(1).question(7, NOT_OWNER)).toBe(NOT_OWNER)
-  expect(refusalEpochs.at(1).change(7, undefined)).toBeUndefined()
+  const refusalEpochs = new RejectedRounds()
+  expect(refusalEpochs.at(1).checkQuery(7, NOT_OWNER)).toBe(NOT_OWNER)
+  expect(refusalEpochs.at(1).checkChange(7, undefined)).toBeUndefined()
 })

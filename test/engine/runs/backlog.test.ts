@@ -29,13 +29,13 @@ describe('a backlog', () => {
     const backlog = backlogOf(HELD_MAX)
     const records = Array.from({ length: 10 }, (_, i) => record(`a${i}`, 'a'))
     for (const each of records) backlog.add(each)
-    expect(records.map(each => backlog.isLeaving(each))).toEqual([
+    expect(records.map(each => backlog.isEvictable(each))).toEqual([
       ...new Array(4).fill(false),
       ...new Array(6).fill(true),
     ])
     const other = record('b', 'b')
     backlog.add(other)
-    expect(backlog.isLeaving(other)).toBe(false)
+    expect(backlog.isEvictable(other)).toBe(false)
     expect(backlog.size).toBe(11)
   })
 
@@ -94,19 +94,19 @@ describe('a backlog', () => {
     const [held, leaving] = [record('a1', 'a'), record('a2', 'a')]
     backlog.add(held)
     backlog.add(leaving)
-    expect(backlog.left(held)).toBe(false)
+    expect(backlog.onEvicted(held)).toBe(false)
     backlog.add(held)
-    expect(backlog.isLeaving(leaving)).toBe(true)
-    expect(backlog.left(leaving)).toBe(true)
-    expect(backlog.wantsBack(() => 5, 1)).toBe(false)
+    expect(backlog.isEvictable(leaving)).toBe(true)
+    expect(backlog.onEvicted(leaving)).toBe(true)
+    expect(backlog.shouldReload(() => 5, 1)).toBe(false)
     backlog.remove(held)
-    expect(backlog.wantsBack(() => 5, 6)).toBe(false)
-    expect(backlog.wantsBack(() => 5, 5)).toBe(true)
-    const done = backlog.readAgain()
+    expect(backlog.shouldReload(() => 5, 6)).toBe(false)
+    expect(backlog.shouldReload(() => 5, 5)).toBe(true)
+    const done = backlog.beginReload()
     done(false)
-    expect(backlog.hasPassedOver).toBe(true)
-    backlog.readAgain()(true)
-    expect(backlog.hasPassedOver).toBe(false)
+    expect(backlog.hasEvicted).toBe(true)
+    backlog.beginReload()(true)
+    expect(backlog.hasEvicted).toBe(false)
   })
 
   test('matches a reference set for any sequence of operations', () => {
@@ -142,14 +142,14 @@ describe('a backlog', () => {
               },
             )
           } else {
-            if (each.what === 'left') backlog.left(one)
+            if (each.what === 'left') backlog.onEvicted(one)
             else backlog.remove(one)
             waiting.delete(one)
           }
           expect(backlog.size).toBe(waiting.size)
           expect(Math.min(0, ...told.values())).toBe(0)
           expect([...told.values()].reduce((sum, count) => sum + count, 0)).toBe(waiting.size)
-          for (const other of records) if (!waiting.has(other)) expect(backlog.isLeaving(other)).toBe(false)
+          for (const other of records) if (!waiting.has(other)) expect(backlog.isEvictable(other)).toBe(false)
         }
       }),
       { seed: 7, numRuns: 500 },

@@ -9,11 +9,12 @@ class Bench {
   readonly clock = new VirtualClock()
   readonly written: string[] = []
   readonly starts = new LazyStarts({ lazyStartMs: 5, lazyStartMsMax: 100 }, this.clock, runs => {
-    for (const run of runs) this.written.push(`${run.instant} after ${this.clock.monotonic() - run.handedAt}`)
+    for (const run of runs)
+      this.written.push(`${run.instant} after ${this.clock.monotonic() - run.dispatchedAt}`)
   })
 
   start(instant: number): LiveRun {
-    const run = { instant, state: 'running', attempt: 1, handedAt: 0, record: { gone: false } }
+    const run = { instant, state: 'running', attempt: 1, dispatchedAt: 0, record: { gone: false } }
     this.starts.add(run as unknown as LiveRun)
     return run as unknown as LiveRun
   }

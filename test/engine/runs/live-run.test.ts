@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { goOnRunning, LiveRun } from '../../../src/engine/runs/live-run.ts'
+import { continueRunning, LiveRun } from '../../../src/engine/runs/live-run.ts'
 import { TaskRecord } from '../../../src/model/task/record.ts'
 import { returnUnstarted } from '../../../src/model/task/transitions.ts'
 import { definition } from '../store/test-bed.ts'
@@ -8,7 +8,7 @@ test('the attempt count does not become negative when two nodes return the same 
   const run = new LiveRun(new TaskRecord<LiveRun>('task', 0, 1, true, definition('task')), 0, false)
   // The merged state of the other node, whose worker has returned the attempt.
   Object.assign(run, { state: 'queued', attempt: 0, returned: 1 })
-  goOnRunning(run)
+  continueRunning(run)
   returnUnstarted(run, true)
-  expect([run.attempt, run.begun]).toEqual([0, 2])
+  expect([run.attempt, run.startCount]).toEqual([0, 2])
 })

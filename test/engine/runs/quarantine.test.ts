@@ -3,12 +3,12 @@
 import { beforeEach, describe, expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import {
-  isSetAside,
-  mark,
+  isPoison,
+  markAsPoison,
   quarantineMs,
-  setAside,
+  setCrashMark,
   wasLost,
-  wasLostAlone,
+  wasLostInQuarantine,
 } from '../../../src/engine/runs/crash-marks.ts'
 import type { LiveRun } from '../../../src/engine/runs/live-run.ts'
 import { Quarantine } from '../../../src/engine/runs/quarantine.ts'
@@ -55,7 +55,7 @@ describe('Quarantine', () => {
     const [a] = ['a', 'b'].map(name => enter(run(name)))
     await clock.advanceBy(100)
     expect(told).toEqual(['a begins'])
-    quarantine.over(a as LiveRun)
+    quarantine.release(a as LiveRun)
     await clock.advanceBy(KEPT_MS * 2 - 1)
     expect(told).toEqual(['a begins'])
     await clock.advanceBy(2)
@@ -66,7 +66,7 @@ describe('Quarantine', () => {
     const [a] = ['a', 'b'].map(name => enter(run(name)))
     // The handler starts late, and the period counts only from its start.
     await clock.advanceBy(2000)
-    quarantine.entered(a as LiveRun)
+    quarantine.onHandlerStarted(a as LiveRun)
     await clock.advanceBy(999)
     expect(told).toEqual(['a begins'])
     await clock.advanceBy(KEPT_MS * 2 + 2)
@@ -83,7 +83,7 @@ describe('Quarantine', () => {
     const a = enter(run('a'))
     enter(run('b', 'busy'), 1000, () => false)
     for (const name of ['c', 'd']) enter(run(name))
-    quarantine.over(a)
+    quarantine.release(a)
     await clock.advanceBy(100)
     expect(told).toEqual(['a begins', 'c begins'])
   })
@@ -93,7 +93,7 @@ describe('Quarantine', () => {
     b.handle = 0
     ;(c as { state: string }).state = 'cancelled'
     enter(run('d'))
-    quarantine.over(a)
+    quarantine.release(a)
     await clock.advanceBy(100)
     expect(told).toEqual(['a begins', 'b does not', 'c does not', 'd begins'])
   })
@@ -127,19 +127,19 @@ test('only an AttemptLost error marks an attempt as lost', () => {
   const run = (body: string, fence = 0): LiveRun =>
     ({ isFenced: false, fence, body: Buffer.from(body) }) as unknown as LiveRun
   const lost = '{"name":"AttemptLost","message":"","code":"ATTEMPT_LOST"}'
-  expect([wasLost(run(lost)), wasLostAlone(run(lost)), wasLostAlone(run(lost, 1))]).toEqual([
+  expect([wasLost(run(lost)), wasLostInQuarantine(run(lost)), wasLostInQuarantine(run(lost, 1))]).toEqual([
     true,
     false,
     true,
   ])
   // A run that is only marked for quarantine has not been lost in it.
   const alone = run(lost)
-  mark(alone, true)
-  expect([wasLost(alone), wasLostAlone(alone)]).toEqual([true, false])
+  setCrashMark(alone, true)
+  expect([wasLost(alone), wasLostInQuarantine(alone)]).toEqual([true, false])
   const aside = run(lost, 1)
-  aside.body = setAside(aside, 'a@1')
-  expect([isSetAside(aside), wasLost(aside), wasLostAlone(aside)]).toEqual([true, true, false])
+  aside.body = markAsPoison(aside, 'a@1')
+  expect([isPoison(aside), wasLost(aside), wasLostInQuarantine(aside)]).toEqual([true, true, false])
   const others = ['', '"ATTEMPT_LOST"', '{"name":"BegunAlone"}', '{"code":"ATTEMPT_LOST"', '[]', 'null']
   for (const text of others)
-    expect([text, wasLost(run(text, 1)), wasLostAlone(run(text, 1))]).toEqual([text, false, false])
+    expect([text, wasLost(run(text, 1)), wasLostInQuarantine(run(text, 1))]).toEqual([text, false, false])
 })

@@ -24,12 +24,12 @@ test('the task of a rejected run is rescheduled after the gate has finished', as
   const run = Object.assign(new LiveRun(record, 1000, false), { precaution: 'written', state: 'retrying' })
   recovery.enter(run, go => {
     told.push(`go: ${go}`)
-    recovery.refused(run)
+    recovery.onRejected(run)
     told.push('the gate is done')
   })
   await clock.advanceBy(10)
   expect(told).toEqual(['go: false', 'the gate is done', `${record.id} is taken up`])
-  recovery.refused(run)
+  recovery.onRejected(run)
   record.gone = true
   await clock.advanceBy(10)
   expect(told).toHaveLength(3)

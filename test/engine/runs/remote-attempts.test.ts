@@ -4,9 +4,9 @@ import { beforeEach, expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import type { LiveRun } from '../../../src/engine/runs/live-run.ts'
 import { RemoteStepUpdates } from '../../../src/engine/runs/remote-attempts.ts'
-import { STEP_ENTRY, type StepEntry } from '../../../src/model/task/steps/entries.ts'
+import { STEP_ENTRY_DEFAULTS, type StepEntry } from '../../../src/model/task/steps/entries.ts'
 import { Steps } from '../../../src/model/task/steps.ts'
-import { decodeNews, encodeNews } from '../../../src/model/wire/steps.ts'
+import { decodeStepUpdate, encodeStepUpdate } from '../../../src/model/wire/steps.ts'
 
 let clock: VirtualClock
 let news: RemoteStepUpdates
@@ -28,24 +28,24 @@ beforeEach(() => {
     running: () => (run.place === 'sent' ? [run] : []),
     owns: () => owned,
     runId: ({ record }) => record.id,
-    ask: async (_, known) => {
+    fetchUpdate: async (_, known) => {
       asked.push(known)
       whileAsked()
       if (far === undefined) throw new Error('nobody answers')
       return far.length > known
-        ? Buffer.from(encodeNews({ committed: 0, entries: far })).toString('base64')
+        ? Buffer.from(encodeStepUpdate({ committed: 0, entries: far })).toString('base64')
         : null
     },
-    tell: (_, bytes) => told.push(decodeNews(bytes).entries.map(({ key }) => key)),
+    sendUpdate: (_, bytes) => told.push(decodeStepUpdate(bytes).entries.map(({ key }) => key)),
   })
 })
 
 function came(key: string): StepEntry {
-  return { ...STEP_ENTRY, kind: 'child', key, state: 'done', order: 1, at: 5 }
+  return { ...STEP_ENTRY_DEFAULTS, kind: 'child', key, state: 'done', order: 1, at: 5 }
 }
 
 test('step updates are polled while the run is local and the owner is remote', async () => {
-  news.released()
+  news.startPolling()
   await clock.advanceBy(3100)
   expect([asked, told]).toEqual([[0, 0, 0], []])
   far = [came('all/1')]
@@ -62,7 +62,7 @@ test('step updates are polled while the run is local and the owner is remote', a
 
 test('polling continues after the owner fails to respond', async () => {
   far = undefined
-  news.released()
+  news.startPolling()
   await clock.advanceBy(2100)
   far = [came('all/1')]
   await clock.advanceBy(1000)
@@ -73,12 +73,12 @@ test('finished runs get no updates, and runs without steps are not polled', asyn
   const { steps } = run
   far = [came('all/1')]
   whileAsked = () => Object.assign(run, { place: 'idle' })
-  news.released()
+  news.startPolling()
   await clock.advanceBy(5000)
   expect([asked, told, clock.pending]).toEqual([[0], [], 0])
   Object.assign(run, { place: 'sent', steps: undefined })
   whileAsked = () => undefined
-  news.released()
+  news.startPolling()
   await clock.advanceBy(5000)
   expect(asked).toEqual([0])
   Object.assign(run, { steps })

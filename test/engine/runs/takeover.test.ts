@@ -22,7 +22,7 @@ test('a run that a merge removes is withdrawn, reported and not restarted', () =
       attempts: { lostWithNode: () => told.push('lost') },
     },
     ownership: () => ownership,
-    rollCall: { isEmpty: true },
+    reconciler: { isEmpty: true },
     handover: () => undefined,
     forgotten: (of: LiveRecord, run: LiveRun) => told.push(['forgotten', of.id, run.instant]),
     endedElsewhere: () => told.push('ended'),

@@ -20,14 +20,14 @@ function read(): PromiseWithResolvers<string> {
   const from = clock.monotonic()
   const reading = Promise.withResolvers<string>()
   const note = (what: string): void => void told.push([clock.monotonic() - from, what])
-  reads.patiently(() => reading.promise).then(note, (error: CarillonError) => note(error.code))
+  reads.withTimeout(() => reading.promise).then(note, (error: CarillonError) => note(error.code))
   return reading
 }
 
 test('a read has the same deadline whether the outage began before or after it', async () => {
   read()
   await clock.advanceBy(3000)
-  reads.storeWaits(AWAY)
+  reads.setStoreFailure(AWAY)
   await clock.advanceBy(1000)
   read()
   await clock.advanceBy(900)
@@ -41,8 +41,8 @@ test('a read has the same deadline whether the outage began before or after it',
 })
 
 test('the timeout error names the database and says that retrying is safe', async () => {
-  reads.storeWaits(AWAY)
-  const refused = expect(reads.patiently(() => new Promise(() => undefined))).rejects.toMatchObject({
+  reads.setStoreFailure(AWAY)
+  const refused = expect(reads.withTimeout(() => new Promise(() => undefined))).rejects.toMatchObject({
     message: expect.stringMatching(
       /^Storage error at redis:\/\/host: no answer\. .*has not changed anything\. Retrying is safe/,
     ),
@@ -53,10 +53,10 @@ test('the timeout error names the database and says that retrying is safe', asyn
 })
 
 test('a read that finishes in time settles and leaves no timer', async () => {
-  reads.storeWaits(AWAY)
+  reads.setStoreFailure(AWAY)
   const [first, second] = [read(), read()]
   await clock.advanceBy(4000)
-  reads.storeWaits(undefined)
+  reads.setStoreFailure(undefined)
   first.resolve('found')
   second.reject(new CarillonError('STORE_CORRUPT', 'broken'))
   await clock.advanceBy(10)
@@ -67,9 +67,9 @@ test('a read that finishes in time settles and leaves no timer', async () => {
 test('a read times out while the database is flapping', async () => {
   read()
   for (let i = 0; i < 10; i++) {
-    reads.storeWaits(AWAY)
+    reads.setStoreFailure(AWAY)
     await clock.advanceBy(990)
-    reads.storeWaits(undefined)
+    reads.setStoreFailure(undefined)
     await clock.advanceBy(10)
   }
   expect(told.map(([, what]) => what)).toEqual(['STORE_UNREACHABLE'])
@@ -77,9 +77,9 @@ test('a read times out while the database is flapping', async () => {
 
 test('a slow read has no deadline once the database is back', async () => {
   const reading = read()
-  reads.storeWaits(AWAY)
+  reads.setStoreFailure(AWAY)
   await clock.advanceBy(1000)
-  reads.storeWaits(undefined)
+  reads.setStoreFailure(undefined)
   await clock.advanceBy(20_000)
   reading.resolve('found')
   await clock.advanceBy(10)
@@ -89,17 +89,17 @@ test('a slow read has no deadline once the database is back', async () => {
 test('a timed-out read is never started, and later reads start after recovery', async () => {
   let begun = 0
   const count = async (): Promise<number> => ++begun
-  reads.storeWaits(AWAY)
-  const refused = expect(reads.patiently(count)).rejects.toMatchObject({ code: 'STORE_UNREACHABLE' })
+  reads.setStoreFailure(AWAY)
+  const refused = expect(reads.withTimeout(count)).rejects.toMatchObject({ code: 'STORE_UNREACHABLE' })
   await clock.advanceBy(5000)
   await refused
-  const answered = reads.patiently(count)
-  reads.storeWaits(undefined)
+  const answered = reads.withTimeout(count)
+  reads.setStoreFailure(undefined)
   expect([await answered, begun]).toEqual([1, 1])
 })
 
 test('a full disk does not make reads time out', async () => {
-  reads.storeWaits(FULL)
+  reads.setStoreFailure(FULL)
   read()
   await clock.advanceBy(60_000)
   expect(told).toEqual([])

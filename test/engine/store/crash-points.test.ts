@@ -3,7 +3,7 @@
 import { describe, expect, test } from 'vitest'
 import { NEVER, Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { atEveryWrite } from './crash-points.ts'
-import { Judge } from './judge.ts'
+import { StoreChecker } from './judge.ts'
 import { carryOut, IDS, SCRIPTS } from './scripts.ts'
 import { CALLER, definition, OPTIONS } from './test-bed.ts'
 
@@ -12,7 +12,7 @@ describe('a store that crashes at any write', () => {
     test(name, async () => {
       const points = await atEveryWrite(
         {},
-        bed => new Judge(bed, IDS),
+        bed => new StoreChecker(bed, IDS),
         (bed, judge) => carryOut(bed, judge, turns),
         async ({ bed, where }, judge) => {
           try {
@@ -40,7 +40,7 @@ describe('a store that crashes at any write', () => {
   test('has an empty journal and a consistent index after recovery and flush', async () => {
     await atEveryWrite(
       {},
-      bed => new Judge(bed, IDS),
+      bed => new StoreChecker(bed, IDS),
       (bed, judge) => carryOut(bed, judge, SCRIPTS['changes during an index flush'] ?? []),
       async ({ bed, where }, judge) => {
         await bed.open()

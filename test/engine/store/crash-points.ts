@@ -3,7 +3,7 @@
 import { SimulatedNode } from '../../../sim/node.ts'
 import type { CrashOptions } from '../../../sim/simulated-store.ts'
 import type { TaskStoreOptions } from '../../../src/engine/store/task-store.ts'
-import { Crashed, StoreBed } from './test-bed.ts'
+import { Crashed, StoreFixture } from './test-bed.ts'
 
 interface Way {
   readonly name: string
@@ -21,7 +21,7 @@ const WAYS: readonly Way[] = [
 ]
 
 export interface CrashPoint {
-  readonly bed: StoreBed
+  readonly bed: StoreFixture
   /** The crash mode and write number, for failure messages. */
   readonly where: string
 }
@@ -32,14 +32,14 @@ export interface CrashPoint {
  */
 export async function atEveryWrite<T>(
   options: Partial<TaskStoreOptions>,
-  begin: (bed: StoreBed) => T,
-  script: (bed: StoreBed, state: T) => Promise<void>,
+  begin: (bed: StoreFixture) => T,
+  script: (bed: StoreFixture, state: T) => Promise<void>,
   verdict: (point: CrashPoint, state: T) => Promise<void>,
 ): Promise<number> {
   const count = await countWrites(options, begin, script)
   for (let at = 1; at <= count; at++) {
     for (const [number, way] of WAYS.entries()) {
-      const bed = new StoreBed(options, `${at}/${number}`)
+      const bed = new StoreFixture(options, `${at}/${number}`)
       await bed.open()
       const state = begin(bed)
       let writes = 0
@@ -67,10 +67,10 @@ export async function atEveryWrite<T>(
 
 async function countWrites<T>(
   options: Partial<TaskStoreOptions>,
-  begin: (bed: StoreBed) => T,
-  script: (bed: StoreBed, state: T) => Promise<void>,
+  begin: (bed: StoreFixture) => T,
+  script: (bed: StoreFixture, state: T) => Promise<void>,
 ): Promise<number> {
-  const bed = new StoreBed(options)
+  const bed = new StoreFixture(options)
   await bed.open()
   const state = begin(bed)
   let count = 0

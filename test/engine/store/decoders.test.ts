@@ -22,11 +22,11 @@ import { decodeSnapshot, encodeSnapshot } from '../../../src/engine/store/record
 import { RequestLog } from '../../../src/engine/store/request-log.ts'
 import { isCarillonError } from '../../../src/errors.ts'
 import { ByteWriter, CorruptBytes } from '../../../src/lib/bytes.ts'
-import { crc32, openJson, sealJson } from '../../../src/lib/checksum.ts'
+import { crc32, parseChecksummedJson, toChecksummedJson } from '../../../src/lib/checksum.ts'
 import { readChange, writeCreated, writeUpdate } from '../../../src/model/task/change.ts'
 import { Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { RUN_STATES } from '../../../src/model/task/states.ts'
-import { BY_NUMBER, SOME_FIRST, type Version } from '../../../src/model/task/versions.ts'
+import { LOCAL_ACTOR_CODEC, SOME_FIRST, type Version } from '../../../src/model/task/versions.ts'
 import { shown } from './judge.ts'
 import { CALLER, definition } from './test-bed.ts'
 
@@ -282,14 +282,14 @@ describe('storage decoders', () => {
               runs: made.runs,
               request: { caller: CALLER, n, answer: '{}' },
             },
-            { actor: 0, actors: BY_NUMBER },
+            { actor: 0, actors: LOCAL_ACTOR_CODEC },
           )
         endEntry(out, at)
       }
       return Uint8Array.from(sealBlob(out, 1, actor))
     })
     const read = (bytes: Uint8Array): number =>
-      [...openBlob(bytes).entries()].map(({ body }) => readChange(body, BY_NUMBER)).length
+      [...openBlob(bytes).entries()].map(({ body }) => readChange(body, LOCAL_ACTOR_CODEC)).length
     const { taken, refused } = fuzz(read, valid, bytes => {
       if (bytes.length >= 9) new DataView(bytes.buffer).setUint32(5, bytes.length, true)
       return putRight(bytes, 13, 9)
@@ -347,19 +347,19 @@ describe('storage decoders', () => {
       [['a', { spans: 1 }]],
       [['a', { spans: [null], mark: 0, highest: 0, forgotten: 0, seenAt: 0 }]],
     ]) {
-      expect(() => new RequestLog(1000).decode(sealJson(value)), JSON.stringify(value)).toThrow(
+      expect(() => new RequestLog(1000).decode(toChecksummedJson(value)), JSON.stringify(value)).toThrow(
         expect.objectContaining({ code: 'STORE_CORRUPT' }),
       )
     }
   })
 
   test('a sealed JSON value with any bit flipped is rejected', () => {
-    const sealed = sealJson({ journalFrom: 123_456 })
-    expect(openJson(sealed, 'it', value => value)).toEqual({ journalFrom: 123_456 })
+    const sealed = toChecksummedJson({ journalFrom: 123_456 })
+    expect(parseChecksummedJson(sealed, 'it', value => value)).toEqual({ journalFrom: 123_456 })
     for (let bit = 0; bit < sealed.length * 8; bit++) {
       const flipped = Uint8Array.from(sealed)
       flipped[bit >> 3] = (flipped[bit >> 3] as number) ^ (1 << (bit & 7))
-      expect(() => openJson(flipped, 'it', value => value)).toThrow(
+      expect(() => parseChecksummedJson(flipped, 'it', value => value)).toThrow(
         expect.objectContaining({ code: 'STORE_CORRUPT' }),
       )
     }
@@ -383,7 +383,7 @@ describe('the meta record', () => {
 
   test('is rejected and left unchanged if its format is unknown', async () => {
     for (const format of [0, 3, 99, '1', null, undefined]) {
-      expect(await started(sealJson({ ...META, format }))).toMatchObject({
+      expect(await started(toChecksummedJson({ ...META, format }))).toMatchObject({
         code: 'STORE_FORMAT',
         message: `The stored data has format ${String(format)}, but this Carillon version supports format 2. Use the version that wrote the data.`,
       })
@@ -408,7 +408,7 @@ describe('the meta record', () => {
     for (const [field, values] of Object.entries(broken)) {
       for (const value of values) {
         expect(
-          await started(sealJson({ ...META, [field]: value })),
+          await started(toChecksummedJson({ ...META, [field]: value })),
           `${field}: ${String(value)}`,
         ).toMatchObject({ code: 'STORE_CORRUPT' })
       }
@@ -428,7 +428,7 @@ describe('the meta record', () => {
       settings,
     )
     await fc.assert(
-      fc.asyncProperty(fc.jsonValue(), value => attempt(sealJson(value))),
+      fc.asyncProperty(fc.jsonValue(), value => attempt(toChecksummedJson(value))),
       settings,
     )
   })

@@ -3,21 +3,21 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { ByteReader } from '../../../src/lib/bytes.ts'
-import { readHead } from '../../../src/model/task/change.ts'
+import { readChangeHeader } from '../../../src/model/task/change.ts'
 import { BatchWriter, type OpenBatch } from '../../../src/protocols/replication/change-batch.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
 import { save } from './mesh-states.ts'
-import { Rooms, type Verb } from './rooms.ts'
-import { CALLER, StoreBed } from './test-bed.ts'
+import { TaskDriver, type Verb } from './rooms.ts'
+import { CALLER, StoreFixture } from './test-bed.ts'
 
 const MESH = { ranges: 1, replicated: true, requestWindowMs: 1e14 }
 
 /** A writer and two replicas. `prompt` applies changes immediately, and `late` defers them. */
 class Trio {
-  readonly writer = new StoreBed(MESH, 'writer')
-  readonly prompt = new StoreBed(MESH, 'prompt')
-  readonly late = new StoreBed(MESH, 'late')
-  readonly rooms = new Rooms(this.writer)
+  readonly writer = new StoreFixture(MESH, 'writer')
+  readonly prompt = new StoreFixture(MESH, 'prompt')
+  readonly late = new StoreFixture(MESH, 'late')
+  readonly rooms = new TaskDriver(this.writer)
   readonly changes: Array<{ readonly startId: Uint8Array; readonly n: number; readonly bytes: Uint8Array }> =
     []
   delivered = 0
@@ -29,7 +29,7 @@ class Trio {
       save(bed, 0)
     }
     this.writer.wrote = (_range, bytes, _dots, { actor, n }) => {
-      expect(readHead(new ByteReader(bytes)).id).toBe(this.writer.tasks.mesh.idOf(bytes))
+      expect(readChangeHeader(new ByteReader(bytes)).id).toBe(this.writer.tasks.mesh.idOf(bytes))
       this.changes.push({ startId: this.writer.tasks.actors.startIdOf(actor), n, bytes })
     }
   }
@@ -63,7 +63,7 @@ class Trio {
   }
 
   /** Reads a store's records, runs and requests, which forces it to apply deferred changes. */
-  async show(bed: StoreBed): Promise<object> {
+  async show(bed: StoreFixture): Promise<object> {
     const { tasks } = bed
     const { heads } = await bed.run(tasks.mesh.pageOf(0, undefined, 1000))
     const records = heads.map(({ id, ended }) => {
@@ -123,7 +123,7 @@ describe('deferred changes', () => {
           if (each === 'fresh actor') trio.writer.freshActor(0)
           else if (each === 'make old') {
             await trio.late.clock.advanceBy(700)
-            trio.late.tasks.mesh.applyOld()
+            trio.late.tasks.mesh.applyOverdue()
           } else if ('deliver' in each) trio.deliver(each.deliver)
           else if ('but' in each) trio.stable(each.but)
           else {
@@ -174,7 +174,7 @@ describe('deferred changes', () => {
     const trio = new Trio()
     await trio.open()
     // Both sides created the task from the same retried request.
-    const twin = new StoreBed(MESH, 'twin')
+    const twin = new StoreFixture(MESH, 'twin')
     await twin.open()
     save(twin, 0)
     const { tasks, states } = trio.late
@@ -183,7 +183,7 @@ describe('deferred changes', () => {
       tasks.mesh.apply(0, known, n, bytes)
       states.change(0, known, n)
     }
-    for (const rooms of [new Rooms(twin), trio.rooms]) rooms.carryOut('create', '0made0', false, 0)
+    for (const rooms of [new TaskDriver(twin), trio.rooms]) rooms.carryOut('create', '0made0', false, 0)
     trio.rooms.carryOut('finish', '0made0', false, 0)
     trio.deliver(50)
     tasks.mesh.stable(0, states.all.get(0)?.vector as VersionVector)
@@ -197,7 +197,7 @@ describe('deferred changes', () => {
     const trio = new Trio()
     await trio.open()
     const { writer, late, prompt, rooms } = trio
-    const twin = new StoreBed(MESH, 'twin')
+    const twin = new StoreFixture(MESH, 'twin')
     await twin.open()
     save(twin, 0)
     // The writer's version of the task is the later one.
@@ -213,7 +213,7 @@ describe('deferred changes', () => {
         states.change(0, known, n)
       }
     }
-    const others = new Rooms(twin)
+    const others = new TaskDriver(twin)
     for (const verb of ['drop', 'create', 'reach', 'start', 'write started'] as const)
       others.carryOut(verb, 'named3', true, 0)
     expect(others.record('named3')?.life).toBe(rooms.record('named3')?.life)
@@ -292,11 +292,11 @@ describe('deferred changes', () => {
       trio.rooms.carryOut('create', id, false, 0)
       trio.deliver(1)
       await clock.advanceBy(750)
-      tasks.mesh.applyOld()
+      tasks.mesh.applyOverdue()
       expect(made()).toEqual([])
     }
     await clock.advanceBy(1)
-    tasks.mesh.applyOld()
+    tasks.mesh.applyOverdue()
     await clock.advanceBy(10)
     expect([made(), tasks.mesh.hasDeferred(0)]).toEqual([['early'], true])
   })
@@ -336,7 +336,7 @@ describe('deferred changes', () => {
     tasks.mesh.deleteState(0)
     tasks.mesh.deleteRecords(0)
     states.all.delete(0)
-    tasks.mesh.applyOld()
+    tasks.mesh.applyOverdue()
     expect(tasks.history.find('0made0')).toBeUndefined()
   })
 })

@@ -8,17 +8,17 @@ import { describe, expect, test } from 'vitest'
 import { hasEnded } from '../../../src/model/task/merge.ts'
 import type { TaskRecord } from '../../../src/model/task/record.ts'
 import { save } from './mesh-states.ts'
-import { Rooms, VERBS, type Verb } from './rooms.ts'
-import { StoreBed } from './test-bed.ts'
+import { TaskDriver, VERBS, type Verb } from './rooms.ts'
+import { StoreFixture } from './test-bed.ts'
 
 const ID = 'task'
 type Step = readonly [verb: Verb | 'fresh actor', recurring: boolean, pick: number]
 
 /** A store that writes, and one that gets its changes. */
 class Pair {
-  readonly writer = new StoreBed({ ranges: 1, replicated: true }, 'writer')
-  readonly other = new StoreBed({ ranges: 1, replicated: true }, 'other')
-  readonly rooms = new Rooms(this.writer)
+  readonly writer = new StoreFixture({ ranges: 1, replicated: true }, 'writer')
+  readonly other = new StoreFixture({ ranges: 1, replicated: true }, 'other')
+  readonly rooms = new TaskDriver(this.writer)
   changes = 0
 
   async open(): Promise<void> {
@@ -45,7 +45,7 @@ class Pair {
 }
 
 /** Returns the record's fields and canonical form, with actor names instead of indexes. */
-function shown({ tasks }: StoreBed): object | undefined {
+function shown({ tasks }: StoreFixture): object | undefined {
   const record = [...tasks.rangeRecords(0), ...tasks.mesh.endedIn(0)][0] as TaskRecord
   const named = (version: TaskRecord['timesVersion']): unknown =>
     version && `${version.rev} ${version.hlc} ${version.actor < 0 ? '-' : tasks.actors.nameOf(version.actor)}`

@@ -2,17 +2,17 @@
 
 import { describe, expect, test } from 'vitest'
 import type { CarillonError } from '../../../src/errors.ts'
-import { Judge } from './judge.ts'
+import { StoreChecker } from './judge.ts'
 import { carryOut, IDS, SCRIPTS } from './scripts.ts'
-import { Crashed, StoreBed } from './test-bed.ts'
+import { Crashed, StoreFixture } from './test-bed.ts'
 
 /** Counts the writes of a script that match `counts`. */
 async function writesOf(script: string, counts: (sync: boolean) => boolean): Promise<number> {
-  const bed = new StoreBed()
+  const bed = new StoreFixture()
   await bed.open()
   let count = 0
   bed.onWrite = (_, sync) => void (counts(sync) && count++)
-  await carryOut(bed, new Judge(bed, IDS), SCRIPTS[script] ?? [])
+  await carryOut(bed, new StoreChecker(bed, IDS), SCRIPTS[script] ?? [])
   return count
 }
 
@@ -28,9 +28,9 @@ async function untilCrash(doing: Promise<void>): Promise<void> {
 async function bedThat(
   at: number,
   counts: (sync: boolean) => boolean,
-  act: (bed: StoreBed) => void,
-): Promise<StoreBed> {
-  const bed = new StoreBed({}, at)
+  act: (bed: StoreFixture) => void,
+): Promise<StoreFixture> {
+  const bed = new StoreFixture({}, at)
   await bed.open()
   let writes = 0
   bed.onWrite = (_, sync) => {
@@ -55,12 +55,12 @@ describe('a store on a disk that is full', () => {
           each.clock.setTimer(ms, () => each.disk.full(false))
         },
       )
-      const judge = new Judge(bed, IDS)
+      const judge = new StoreChecker(bed, IDS)
       await carryOut(bed, judge, SCRIPTS[script] ?? [])
       await bed.clock.advanceBy(15_000)
       expect(bed.failures.map(String), `full at write ${at} of ${count}`).toEqual([])
       expect(bed.fullness, `full at write ${at} of ${count}`).toEqual([true, false])
-      expect(bed.tasks.writesWait).toBe(undefined)
+      expect(bed.tasks.writesBlockedBy).toBe(undefined)
       await bed.settle()
       await judge.check()
       bed.crash()
@@ -83,7 +83,7 @@ describe('a store on a disk that is full', () => {
             each.clock.setTimer(1700, () => each.isAlive && each.crash({ powerCut: false }))
           },
         )
-        const judge = new Judge(bed, IDS)
+        const judge = new StoreChecker(bed, IDS)
         await untilCrash(carryOut(bed, judge, SCRIPTS[script] ?? []).then(() => bed.clock.advanceBy(2000)))
         if (bed.isAlive) bed.crash({ powerCut: false })
         await expect(bed.open(), `full at write ${at}`).rejects.toMatchObject({ code: 'STORE_FULL' })
@@ -97,9 +97,9 @@ describe('a store on a disk that is full', () => {
   )
 
   test('reports STORE_FULL after five seconds and still writes the change once there is space', async () => {
-    const bed = new StoreBed()
+    const bed = new StoreFixture()
     await bed.open()
-    const judge = new Judge(bed, IDS)
+    const judge = new StoreChecker(bed, IDS)
     const told: Array<[at: number, code: string | undefined]> = []
     const note = (error?: CarillonError): void => void told.push([bed.clock.monotonic(), error?.code])
     bed.disk.full(true)
@@ -127,9 +127,9 @@ describe('a store on a disk that is full', () => {
   })
 
   test('can be stopped without losing acknowledged changes', async () => {
-    const bed = new StoreBed()
+    const bed = new StoreFixture()
     await bed.open()
-    const judge = new Judge(bed, IDS)
+    const judge = new StoreChecker(bed, IDS)
     await carryOut(bed, judge, [['+a +b', 'sync']])
     bed.disk.full(true)
     judge.create('c', undefined)
@@ -160,7 +160,7 @@ describe('trace 24: a store whose disk fails to sync', () => {
           sync => sync,
           each => each.disk.failNextSync(),
         )
-        const judge = new Judge(bed, IDS)
+        const judge = new StoreChecker(bed, IDS)
         let writes = 0
         const died = await carryOut(bed, judge, SCRIPTS[script] ?? []).then(
           () => undefined,

@@ -4,11 +4,11 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { NewestIds } from '../../../src/engine/store/index-bounds.ts'
 import { taskKey } from '../../../src/engine/store/keys.ts'
-import { idHeadOf } from '../../../src/lib/id-generator.ts'
+import { idTimePrefix } from '../../../src/lib/id-generator.ts'
 import type { Store, StoreCursor } from '../../../src/ports/store.ts'
 
 const NOW = Date.UTC(2026, 10, 28)
-const made = (ms: number): string => `${idHeadOf(ms)}000_000abcdef`
+const made = (ms: number): string => `${idTimePrefix(ms)}000_000abcdef`
 const id = fc.oneof(
   fc.integer({ min: -5, max: 5 }).map(s => made(NOW + s * 1000)),
   fc.constantFrom('0', '00', '0zz', '1', 'nightly', 'Z', '0mzzzzzzzzzzzzzzzz', '0mzzzzzzz000_000abcdef'),
@@ -35,8 +35,8 @@ test('an indexed ID is never above the bound, whether written before or after st
       fc.array(id, { maxLength: 6 }),
       async (before, since) => {
         const newest = new NewestIds()
-        await newest.read(indexOf(before), before.length > 0 ? [3] : [], idHeadOf(NOW))
-        for (const each of since) newest.note(3, each)
+        await newest.read(indexOf(before), before.length > 0 ? [3] : [], idTimePrefix(NOW))
+        for (const each of since) newest.raiseBound(3, each)
         for (const each of [...before, ...since]) expect(newest.isAbove(3, each)).toBe(false)
       },
     ),
@@ -46,10 +46,10 @@ test('an indexed ID is never above the bound, whether written before or after st
 
 test('newly generated IDs are above the bound of their range', async () => {
   const newest = new NewestIds()
-  await newest.read(indexOf([made(NOW - 5000), 'nightly']), [3], idHeadOf(NOW))
+  await newest.read(indexOf([made(NOW - 5000), 'nightly']), [3], idTimePrefix(NOW))
   expect(newest.isAbove(3, made(NOW))).toBe(true)
   expect(newest.isAbove(3, made(NOW - 1))).toBe(false)
-  newest.note(3, made(NOW + 10))
+  newest.raiseBound(3, made(NOW + 10))
   expect(newest.isAbove(3, made(NOW + 10))).toBe(false)
   expect(newest.isAbove(3, made(NOW + 11))).toBe(true)
   expect(newest.isAbove(4, made(NOW))).toBe(true)
@@ -59,6 +59,6 @@ test('newly generated IDs are above the bound of their range', async () => {
 test('the bound is disabled if too many indexed IDs have future timestamps', async () => {
   const newest = new NewestIds()
   const future = Array.from({ length: 1000 }, (_, i) => made(NOW + i))
-  await newest.read(indexOf(future), [3], idHeadOf(NOW))
+  await newest.read(indexOf(future), [3], idTimePrefix(NOW))
   expect(newest.isAbove(3, made(NOW + 3_600_000))).toBe(false)
 })

@@ -8,7 +8,7 @@ import type { EndedRun } from '../../../src/engine/store/history/ended-run.ts'
 import { dueIdOf, taskIdOf } from '../../../src/engine/store/keys.ts'
 import { NEVER, NOT_YET, Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { isRunEnd } from '../../../src/model/task/states.ts'
-import { CALLER, type DefinitionOptions, definition, type StoreBed } from './test-bed.ts'
+import { CALLER, type DefinitionOptions, definition, type StoreFixture } from './test-bed.ts'
 
 /** The observable state of one task, as JSON. */
 type State = string
@@ -20,8 +20,8 @@ interface Done {
   readonly request: { readonly n: number; readonly madeAt: number } | undefined
 }
 
-export class Judge {
-  readonly #bed: StoreBed
+export class StoreChecker {
+  readonly #bed: StoreFixture
   readonly ids: readonly string[]
   #done: Done[] = []
   /** The number of acknowledged operations. */
@@ -31,7 +31,7 @@ export class Judge {
   /** Coverage counters, so that a test can assert that each situation occurred. */
   readonly counts = { cut: 0, lost: 0, spilled: 0, restarts: 0, ended: 0 }
 
-  constructor(bed: StoreBed, ids: readonly string[]) {
+  constructor(bed: StoreFixture, ids: readonly string[]) {
     this.#bed = bed
     this.ids = ids
   }
@@ -55,7 +55,7 @@ export class Judge {
       while (known.findRun(known.next) !== undefined) known.next++
       tasks.created(known)
     } else {
-      const before = tasks.lastLifeOf(id)
+      const before = tasks.lastGenerationOf(id)
       const life = Math.max(madeAt, (before ?? 0) + 1)
       known = new TaskRecord<Run>(id, tasks.rangeOf(id), life, before === undefined, made)
       known.hlc = n + 1
@@ -211,7 +211,7 @@ export class Judge {
   async #checkDue(): Promise<void> {
     const { tasks } = this.#bed
     // Wait for any flush in progress to reach the disk.
-    await this.#bed.run(tasks.spillsIdle())
+    await this.#bed.run(tasks.flushesIdle())
     const due = new Set((await this.#bed.dump('d')).map(([key]) => dueIdOf(key)))
     const inMemory = new Set([...tasks.records()].filter(record => record.segment > 0).map(({ id }) => id))
     for (const record of await this.#bed.run(tasks.load(this.ids))) {

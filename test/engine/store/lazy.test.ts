@@ -2,17 +2,17 @@
 
 import { beforeEach, expect, test } from 'vitest'
 import type { Journal } from '../../../src/engine/store/journal.ts'
-import { OPTIONS, StoreBed } from './test-bed.ts'
+import { OPTIONS, StoreFixture } from './test-bed.ts'
 
 const { lazyMs } = OPTIONS.journal
 
-let bed: StoreBed
+let bed: StoreFixture
 let journal: Journal
 /** The number of synced writes. */
 let commits: number
 
 beforeEach(async () => {
-  bed = new StoreBed()
+  bed = new StoreFixture()
   await bed.open()
   journal = bed.tasks.journal
   bed.onWrite = (_, sync) => void (sync && commits++)

@@ -11,15 +11,15 @@ import { canonical, decodeCopy } from '../../../src/engine/store/record-codec.ts
 import { ByteReader } from '../../../src/lib/bytes.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { readChange } from '../../../src/model/task/change.ts'
-import { waitingNumber } from '../../../src/model/task/derived-ids.ts'
+import { outboxRequestNumber } from '../../../src/model/task/derived-ids.ts'
 import { applyChange, hasEnded, mergeRecords } from '../../../src/model/task/merge.ts'
 import { NEVER, Run, type TaskRecord } from '../../../src/model/task/record.ts'
 import { Actors, type Dot } from '../../../src/model/task/versions.ts'
 import { BatchWriter, type OpenBatch } from '../../../src/protocols/replication/change-batch.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
 import { save, shownState, stateOf } from './mesh-states.ts'
-import { Rooms, type Verb } from './rooms.ts'
-import { CALLER, StoreBed } from './test-bed.ts'
+import { TaskDriver, type Verb } from './rooms.ts'
+import { CALLER, StoreFixture } from './test-bed.ts'
 
 export const RANGES = 2
 export const IDS = ['a', 'b', 'c', 'd', 'e']
@@ -95,10 +95,10 @@ export function noCounts() {
 
 /** The store under test and a peer that never crashes. */
 export class MeshWorld {
-  readonly bed: StoreBed
-  readonly peer: StoreBed
-  readonly rooms: Rooms
-  readonly #peerRooms: Rooms
+  readonly bed: StoreFixture
+  readonly peer: StoreFixture
+  readonly rooms: TaskDriver
+  readonly #peerRooms: TaskDriver
   /** The peer's changes, by range, in the order of their numbers. */
   readonly #log = new Map<number, Uint8Array[]>()
   /** The checker's own actor table, which survives store restarts. */
@@ -110,11 +110,11 @@ export class MeshWorld {
   #toPeer: Array<Entry & { readonly kind: 'change' }> = []
   readonly counts = noCounts()
 
-  constructor(bed: StoreBed) {
+  constructor(bed: StoreFixture) {
     this.bed = bed
-    this.peer = new StoreBed({ ...bed.options, replicated: true }, 'peer')
-    this.rooms = new Rooms(bed)
-    this.#peerRooms = new Rooms(this.peer, 1)
+    this.peer = new StoreFixture({ ...bed.options, replicated: true }, 'peer')
+    this.rooms = new TaskDriver(bed)
+    this.#peerRooms = new TaskDriver(this.peer, 1)
   }
 
   /** Starts recording. The fixture must be open. */
@@ -355,7 +355,7 @@ export class MeshWorld {
     const numbers: number[] = []
     for (let n = 0; n < this.rooms.requests; n++) numbers.push(n)
     for (let n = 1_000_000; n < this.#peerRooms.requests; n++) numbers.push(n)
-    return numbers.flatMap(n => [n, waitingNumber(n)])
+    return numbers.flatMap(n => [n, outboxRequestNumber(n)])
   }
 
   async #actual(): Promise<Shown> {
@@ -405,7 +405,7 @@ export class MeshWorld {
       for (const record of [...tasks.rangeRecords(range), ...tasks.mesh.endedIn(range)])
         records.set(record.id, record)
       // Wait for any flush in progress to reach the disk.
-      await this.bed.run(tasks.spillsIdle())
+      await this.bed.run(tasks.flushesIdle())
       const due = new Set((await this.bed.dump('d')).map(([key]) => `${rangeOfKey(key)}/${dueIdOf(key)}`))
       for (const { id, ended } of heads) {
         const record = records.get(id)
@@ -434,5 +434,5 @@ export class MeshWorld {
 
 /** A follow-up in the outbox of another range uses a derived request number. */
 function numberOf(range: number, id: string, requestNumber: number): number {
-  return rangeOf(id, RANGES) === range ? requestNumber : waitingNumber(requestNumber)
+  return rangeOf(id, RANGES) === range ? requestNumber : outboxRequestNumber(requestNumber)
 }

@@ -1,18 +1,18 @@
 /** Range state helpers for tests of replicated stores. */
 
-import { FormerLists } from '../../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../../src/protocols/replication/former-lists.ts'
 import type { RangeState } from '../../../src/protocols/replication/replica-host.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
-import type { StoreBed } from './test-bed.ts'
+import type { StoreFixture } from './test-bed.ts'
 
 export const STORES = ['0', '1', '2'].map(digit => digit.repeat(32))
 
 export function stateOf(vector: VersionVector = VersionVector.EMPTY): RangeState {
-  return { vector, lists: FormerLists.NONE, list: STORES, quorum: 2, ready: true }
+  return { vector, lists: FormerReplicaSets.NONE, list: STORES, quorum: 2, ready: true }
 }
 
 /** Journals a range state and makes it current, as replication does. */
-export function save(bed: StoreBed, range: number, state: RangeState = stateOf()): void {
+export function save(bed: StoreFixture, range: number, state: RangeState = stateOf()): void {
   bed.states.all.set(range, state)
   bed.tasks.mesh.saveState(range, state)
 }

@@ -8,7 +8,7 @@ import { describe, expect, test } from 'vitest'
 import { SimulatedNode } from '../../../sim/node.ts'
 import { IDS, MeshWorld, noCounts, RANGES } from './mesh-model.ts'
 import { VERBS } from './rooms.ts'
-import { OPTIONS, StoreBed } from './test-bed.ts'
+import { OPTIONS, StoreFixture } from './test-bed.ts'
 
 const id = fc.constantFrom(...IDS)
 const range = fc.nat(RANGES - 1)
@@ -67,7 +67,7 @@ async function carryOut(world: MeshWorld, one: Command): Promise<void> {
     case 'defer':
       return world.defer(one.range, one.max)
     case 'make old':
-      return bed.tasks.mesh.applyOld()
+      return bed.tasks.mesh.applyOverdue()
     case 'follow-up':
       return world.followUp(one.id)
     case 'copy':
@@ -105,7 +105,7 @@ describe('a replicated store that crashes', () => {
         fc.nat(),
         async (commands, seed) => {
           const options = { ranges: RANGES, replicated: true, endedKeepMs: 1e9, requestWindowMs: 1e14 }
-          const bed = new StoreBed({ ...OPTIONS, ...options }, seed)
+          const bed = new StoreFixture({ ...OPTIONS, ...options }, seed)
           await bed.open()
           const world = new MeshWorld(bed)
           await world.openPeer()

@@ -1,27 +1,27 @@
 /** Tests the behaviour that distinguishes a replicated store from a standalone one. */
 
 import { describe, expect, test } from 'vitest'
-import { PAST_RUNS_DEFAULTS } from '../../../src/engine/store/history/options.ts'
+import { RUN_HISTORY_DEFAULTS } from '../../../src/engine/store/history/options.ts'
 import type { TaskStoreOptions } from '../../../src/engine/store/task-store.ts'
 import { ByteWriter } from '../../../src/lib/bytes.ts'
 import { type Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
 import { save, stateOf } from './mesh-states.ts'
-import { Rooms } from './rooms.ts'
-import { CALLER, definition, OPTIONS, StoreBed } from './test-bed.ts'
+import { TaskDriver } from './rooms.ts'
+import { CALLER, definition, OPTIONS, StoreFixture } from './test-bed.ts'
 
 const MESH: Partial<TaskStoreOptions> = { ranges: 2, replicated: true, requestWindowMs: 1e14 }
 
-async function meshBed(options: Partial<TaskStoreOptions> = {}): Promise<StoreBed> {
-  const bed = new StoreBed({ ...MESH, ...options })
+async function meshBed(options: Partial<TaskStoreOptions> = {}): Promise<StoreFixture> {
+  const bed = new StoreFixture({ ...MESH, ...options })
   await bed.open()
   for (const range of [0, 1]) save(bed, range)
   return bed
 }
 
 /** Creates a task and completes it. */
-function finish(bed: StoreBed, id: string): TaskRecord {
-  const rooms = new Rooms(bed)
+function finish(bed: StoreFixture, id: string): TaskRecord {
+  const rooms = new TaskDriver(bed)
   rooms.carryOut('create', id, false, 0)
   const record = bed.tasks.peek(id) as TaskRecord
   rooms.carryOut('finish', id, false, 0)
@@ -29,16 +29,16 @@ function finish(bed: StoreBed, id: string): TaskRecord {
 }
 
 /** Returns the index of the peer's actor in the actor table of `bed`. */
-function peerOf(bed: StoreBed, { tasks }: StoreBed): number {
+function peerOf(bed: StoreFixture, { tasks }: StoreFixture): number {
   const name = tasks.actors.nameOf(tasks.identity.actor.index)
   return Array.from({ length: 20 }, (_, i) => i).find(i => bed.tasks.actors.nameOf(i) === name) as number
 }
 
 describe('a store that joins a mesh', () => {
   test('keeps its index and journal, and can no longer open standalone', async () => {
-    const bed = new StoreBed({ ranges: 2 })
+    const bed = new StoreFixture({ ranges: 2 })
     await bed.open()
-    const rooms = new Rooms(bed)
+    const rooms = new TaskDriver(bed)
     for (const id of ['a', 'b', 'c', 'd']) rooms.carryOut('create', id, false, 0)
     await bed.settle()
     rooms.carryOut('pause', 'a', false, 0)
@@ -79,7 +79,7 @@ describe('a finished record', () => {
     const { tasks, states } = bed
     const record = finish(bed, 'a')
     const { range } = record
-    expect([tasks.peek('a'), record.gone, tasks.lastLifeOf('a')]).toEqual(['absent', true, record.life])
+    expect([tasks.peek('a'), record.gone, tasks.lastGenerationOf('a')]).toEqual(['absent', true, record.life])
     expect((await bed.run(tasks.page(undefined, 10))).records).toEqual([])
     expect((await bed.run(tasks.mesh.pageOf(range, undefined, 10))).heads).toMatchObject([
       { id: 'a', ended: true },
@@ -112,19 +112,19 @@ describe('a finished record', () => {
   test('is retained without other replicas if an earlier incarnation wrote it', async () => {
     const bed = await meshBed()
     bed.isUnshared = true
-    new Rooms(bed).carryOut('create', 'a', false, 0)
+    new TaskDriver(bed).carryOut('create', 'a', false, 0)
     await bed.settle()
     bed.crash()
     await bed.open()
     const [record] = await bed.tasks.load(['a'])
-    new Rooms(bed, 1).carryOut('finish', 'a', false, 0)
+    new TaskDriver(bed, 1).carryOut('finish', 'a', false, 0)
     expect(bed.tasks.mesh.endedIn(record?.range as number)).toEqual([record])
   })
 
   test('is replaced by a new generation with the same ID', async () => {
     const bed = await meshBed()
     const before = finish(bed, 'a')
-    new Rooms(bed, 1).carryOut('create', 'a', false, 0)
+    new TaskDriver(bed, 1).carryOut('create', 'a', false, 0)
     const now = bed.tasks.peek('a') as TaskRecord
     expect([now.life > before.life, now.firstLife]).toEqual([true, false])
     expect(bed.tasks.mesh.endedIn(before.range)).toEqual([])
@@ -165,12 +165,12 @@ describe('a finished record', () => {
 
   test('is revived by a newer version', async () => {
     const bed = await meshBed()
-    const peer = new StoreBed(MESH, 'peer')
+    const peer = new StoreFixture(MESH, 'peer')
     await peer.open()
     for (const range of [0, 1]) save(peer, range)
     const changes: Array<{ range: number; n: number; bytes: Uint8Array }> = []
     peer.wrote = (range, bytes, _, { n }) => void changes.push({ range, n, bytes })
-    const rooms = new Rooms(peer)
+    const rooms = new TaskDriver(peer)
     rooms.carryOut('create', 'a', false, 0)
     const [made] = changes
     const actor = bed.tasks.actors.learn(peer.tasks.identity.actor.startId)
@@ -180,7 +180,7 @@ describe('a finished record', () => {
     }
     const { record } = apply(made as (typeof changes)[number])
     expect(bed.tasks.peek('a')).toBe(record)
-    new Rooms(bed, 1).carryOut('cancel', 'a', false, 0)
+    new TaskDriver(bed, 1).carryOut('cancel', 'a', false, 0)
     expect([record?.gone, bed.tasks.peek('a')]).toEqual([true, 'absent'])
     rooms.carryOut('create', 'a', true, 0)
     rooms.carryOut('create', 'a', true, 0)
@@ -194,7 +194,7 @@ describe('finished runs of a record', () => {
   test('are retained until all replicas have them, up to 100', async () => {
     const bed = await meshBed()
     const { tasks, states } = bed
-    const rooms = new Rooms(bed)
+    const rooms = new TaskDriver(bed)
     rooms.carryOut('create', 'a', true, 0)
     const record = tasks.peek('a') as TaskRecord
     for (let i = 0; i < 5; i++) rooms.carryOut('finish', 'a', true, 0)
@@ -209,10 +209,10 @@ describe('finished runs of a record', () => {
 
   test('trace 47: are removed from a stale replica by a copy that has pruned them', async () => {
     const bed = await meshBed()
-    const peer = new StoreBed(MESH, 'peer')
+    const peer = new StoreFixture(MESH, 'peer')
     await peer.open()
     for (const range of [0, 1]) save(peer, range)
-    const rooms = new Rooms(peer)
+    const rooms = new TaskDriver(peer)
     rooms.carryOut('create', 'a', true, 0)
     rooms.carryOut('trigger', 'a', true, 0)
     const { range } = peer.tasks.peek('a') as TaskRecord
@@ -248,7 +248,7 @@ describe('finished runs of a record', () => {
   test('do not pin the record in memory, and are pruned after it is reloaded', async () => {
     const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 1 } })
     const { tasks, states } = bed
-    const rooms = new Rooms(bed)
+    const rooms = new TaskDriver(bed)
     rooms.carryOut('create', 'a', true, 0)
     const { range } = tasks.peek('a') as TaskRecord
     rooms.carryOut('finish', 'a', true, 0)
@@ -266,7 +266,7 @@ describe("a follow-up in the outbox of its parent's range", () => {
   test('is hidden from queries, stays in memory and is reloaded after a restart', async () => {
     const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 1 } })
     const range = 1 - bed.tasks.rangeOf('a')
-    new Rooms(bed).followUp(range, 'a')
+    new TaskDriver(bed).followUp(range, 'a')
     await bed.settle()
     const { tasks } = bed
     const [record] = tasks.outboxOf(range)
@@ -287,7 +287,7 @@ describe("a follow-up in the outbox of its parent's range", () => {
 test('read callbacks are not invoked after the store stops', async () => {
   const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 1 } })
   for (const id of ['a', 'b', 'c']) {
-    new Rooms(bed).carryOut('create', id, false, 0)
+    new TaskDriver(bed).carryOut('create', id, false, 0)
     await bed.settle()
   }
   const { mesh } = bed.tasks
@@ -307,7 +307,7 @@ test('read callbacks are not invoked after the store stops', async () => {
 describe('a deleted range', () => {
   test('is empty immediately despite its index entries, and keeps later writes', async () => {
     const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 3 } })
-    const rooms = new Rooms(bed)
+    const rooms = new TaskDriver(bed)
     const ids = ['a', 'b', 'c', 'd', 'e', 'f']
     for (const id of ids) rooms.carryOut('create', id, false, 0)
     await bed.settle()
@@ -338,9 +338,9 @@ describe('a deleted range', () => {
 
   test('keeps its run history after a crash, so that other nodes can fetch it', async () => {
     const journal = { ...OPTIONS.journal, segmentChangesMax: 4 }
-    const bed = await meshBed({ past: PAST_RUNS_DEFAULTS, journal })
+    const bed = await meshBed({ past: RUN_HISTORY_DEFAULTS, journal })
     // Use the current time, because the history discards old runs.
-    const rooms = new Rooms(bed, bed.clock.now())
+    const rooms = new TaskDriver(bed, bed.clock.now())
     rooms.requests = 0
     for (const id of ['a', 'b', 'c', 'd']) rooms.carryOut('create', id, false, 0)
     await bed.settle()
@@ -352,7 +352,7 @@ describe('a deleted range', () => {
     await bed.settle()
     bed.crash()
     await bed.open()
-    const runs = await bed.run(bed.tasks.readPast(reader => reader.ofTask(range, 'a', 10), []))
+    const runs = await bed.run(bed.tasks.readHistory(reader => reader.ofTask(range, 'a', 10), []))
     expect(runs.map(({ ended }) => ended.run.state)).toEqual(['completed'])
   })
 })
@@ -375,18 +375,18 @@ describe('the replicated request log', () => {
   })
 
   test('detects a copied task whose request already created a since-deleted task here', async () => {
-    const [bed, peer] = [await meshBed(), new StoreBed(MESH, 'peer')]
+    const [bed, peer] = [await meshBed(), new StoreFixture(MESH, 'peer')]
     await peer.open()
     for (const range of [0, 1]) save(peer, range)
     // Both stores execute the same request.
-    for (const each of [bed, peer]) new Rooms(each).carryOut('create', 'a', false, 0)
+    for (const each of [bed, peer]) new TaskDriver(each).carryOut('create', 'a', false, 0)
     const { range, dots } = peer.tasks.peek('a') as TaskRecord
     const copy = peer.tasks.mesh.encodeRecord(range, 'a') as Uint8Array
-    new Rooms(bed).carryOut('finish', 'a', false, 0)
+    new TaskDriver(bed).carryOut('finish', 'a', false, 0)
     bed.tasks.mesh.adopt(range, copy)
     expect(bed.tasks.mesh.takeRecreated(range)).toBe(false)
     const { vector } = bed.states.all.get(range) as { vector: VersionVector }
-    const both = dots.reduce((all, { n }) => all.withAlone(peerOf(bed, peer), n), vector)
+    const both = dots.reduce((all, { n }) => all.withSingleChange(peerOf(bed, peer), n), vector)
     bed.tasks.mesh.stable(range, both)
     expect(bed.tasks.recordIn(range, 'a')).toBeUndefined()
     bed.tasks.mesh.adopt(range, copy)
@@ -471,7 +471,7 @@ describe('a store whose commits are synced at intervals', () => {
 describe('a replicated journal with a corrupt blob', () => {
   test('fails to open, and has a hole in its version vector after repair', async () => {
     const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 1000 } })
-    const rooms = new Rooms(bed)
+    const rooms = new TaskDriver(bed)
     const range = bed.tasks.rangeOf('a')
     for (const verb of ['create', 'pause', 'pause', 'pause'] as const) {
       rooms.carryOut(verb, 'a', true, 0)
@@ -496,7 +496,7 @@ describe('a replicated journal whose database lost a blob', () => {
       isInDatabase: true,
       journal: { ...OPTIONS.journal, segmentChangesMax: 1000 },
     })
-    const rooms = new Rooms(bed)
+    const rooms = new TaskDriver(bed)
     const range = bed.tasks.rangeOf('a')
     for (const verb of ['create', 'pause', 'pause', 'pause'] as const) {
       rooms.carryOut(verb, 'a', true, 0)
@@ -518,7 +518,7 @@ describe('a range state journaled after a corrupt blob', () => {
   // task would appear finished, and no replica would resend it.
   test('trace 66: covers only the surviving changes after repair', async () => {
     const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 1000 } })
-    const rooms = new Rooms(bed)
+    const rooms = new TaskDriver(bed)
     const range = bed.tasks.rangeOf('a')
     const create = async (id: string): Promise<void> => {
       rooms.carryOut('create', id, false, 0)
@@ -548,12 +548,12 @@ describe('a range state journaled after a corrupt blob', () => {
 describe('data from other replicas', () => {
   test('is rejected without being journaled if it is corrupt', async () => {
     const bed = await meshBed()
-    const peer = new StoreBed(MESH, 'peer')
+    const peer = new StoreFixture(MESH, 'peer')
     await peer.open()
     for (const range of [0, 1]) save(peer, range)
     const changes: Uint8Array[] = []
     peer.wrote = (_, bytes) => void changes.push(bytes)
-    const rooms = new Rooms(peer)
+    const rooms = new TaskDriver(peer)
     rooms.carryOut('create', 'a', true, 0)
     rooms.carryOut('finish', 'a', true, 0)
     rooms.carryOut('pause', 'a', true, 0)

@@ -1,14 +1,14 @@
 /** A store records whether its last shutdown was clean. */
 
 import { expect, test } from 'vitest'
-import { END_KEY } from '../../../src/engine/store/keys.ts'
-import { StoreBed } from './test-bed.ts'
+import { SHUTDOWN_MARKER_KEY } from '../../../src/engine/store/keys.ts'
+import { StoreFixture } from './test-bed.ts'
 
 test('startup distinguishes a clean close from a crash', async () => {
-  const bed = new StoreBed()
+  const bed = new StoreFixture()
   const wasCut = async (): Promise<boolean> => {
     await bed.open()
-    return bed.tasks.identity.wasCut
+    return bed.tasks.identity.wasUncleanShutdown
   }
   expect(await wasCut()).toBe(false)
   await bed.close()
@@ -20,7 +20,7 @@ test('startup distinguishes a clean close from a crash', async () => {
   await bed.close()
   expect(await wasCut()).toBe(false)
   // Older versions wrote no shutdown marker, so a missing one does not imply a crash.
-  await bed.run(bed.store.write([{ type: 'del', key: END_KEY }], { sync: true }))
+  await bed.run(bed.store.write([{ type: 'del', key: SHUTDOWN_MARKER_KEY }], { sync: true }))
   bed.crash()
   expect(await wasCut()).toBe(false)
 })

@@ -2,24 +2,24 @@
 
 import { beforeEach, expect, test } from 'vitest'
 import { taskIdOf } from '../../../src/engine/store/keys.ts'
-import { Judge } from './judge.ts'
+import { StoreChecker } from './judge.ts'
 import { carryOut, IDS } from './scripts.ts'
-import { OPTIONS, StoreBed } from './test-bed.ts'
+import { OPTIONS, StoreFixture } from './test-bed.ts'
 
 const REST_MS = 1000
 
-let bed: StoreBed
-let judge: Judge
+let bed: StoreFixture
+let judge: StoreChecker
 let indexed: Set<string>
 
 beforeEach(async () => {
-  bed = new StoreBed({ journal: { ...OPTIONS.journal, restMs: REST_MS } })
+  bed = new StoreFixture({ journal: { ...OPTIONS.journal, restMs: REST_MS } })
   indexed = new Set()
   bed.onWrite = (_, __, ops) => {
     for (const { type, key } of ops) if (type === 'put' && key[0] === 0x74) indexed.add(taskIdOf(key))
   }
   await bed.open()
-  judge = new Judge(bed, IDS)
+  judge = new StoreChecker(bed, IDS)
 })
 
 test('only tasks that outlive the flush delay are written to the index', async () => {

@@ -105,7 +105,7 @@ describe('RetryingStore', () => {
     }
     store.failures = ['STORE_FULL', 'STORE_FAILED']
     expect(await outcome(patient.write([], true))).toBe('STORE_FAILED')
-    expect([patient.writesWait?.code, fullness]).toEqual([undefined, [true, false]])
+    expect([patient.writesBlockedBy?.code, fullness]).toEqual([undefined, [true, false]])
   })
 
   test('retries reads and resumes cursors without reopening the store', async () => {
@@ -171,13 +171,13 @@ describe('RetryingStore', () => {
     store.failures = ['STORE_FULL', 'STORE_FULL']
     const written = patient.write([], true).catch(({ code }: CarillonError) => code)
     await clock.advanceBy(10)
-    expect([patient.writesWait?.code, clock.pending]).toEqual(['STORE_FULL', 1])
+    expect([patient.writesBlockedBy?.code, clock.pending]).toEqual(['STORE_FULL', 1])
     patient.stop()
     expect(await written).toBe('STORE_FULL')
-    expect([patient.writesWait?.code, clock.pending]).toEqual([undefined, 0])
+    expect([patient.writesBlockedBy?.code, clock.pending]).toEqual([undefined, 0])
     expect(store.calls).toEqual(['write'])
     // Later failures are not retried either.
     expect(await patient.write([], true).catch(({ code }: CarillonError) => code)).toBe('STORE_FULL')
-    expect([patient.writesWait?.code, clock.pending]).toEqual([undefined, 0])
+    expect([patient.writesBlockedBy?.code, clock.pending]).toEqual([undefined, 0])
   })
 })

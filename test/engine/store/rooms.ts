@@ -4,21 +4,21 @@ import { NEVER, Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { isRunEnd, type RunEnd } from '../../../src/model/task/states.ts'
 import {
   addManualRun,
-  afterEnd,
+  advanceAfterRun,
+  advanceSchedule,
   cancelTask,
   endRun,
-  isOver,
+  isTaskFinished,
   openRun,
-  passOver,
   replaceDefinition,
   requeue,
-  retryByHand,
   retryLater,
+  retryManually,
   returnUnstarted,
   setPaused,
   startAttempt,
 } from '../../../src/model/task/transitions.ts'
-import { CALLER, definition, type StoreBed } from './test-bed.ts'
+import { CALLER, definition, type StoreFixture } from './test-bed.ts'
 
 const DEAD_MS = 1_000_000
 
@@ -39,8 +39,8 @@ export const VERBS = [
 ] as const
 export type Verb = (typeof VERBS)[number]
 
-export class Rooms {
-  readonly #bed: StoreBed
+export class TaskDriver {
+  readonly #bed: StoreFixture
   #instant: number
   #hlc = 0
   /** The next request number. */
@@ -49,7 +49,7 @@ export class Rooms {
   readonly #started = new Set<Run>()
 
   /** `seat` offsets timestamps and request numbers, so that several writers do not collide. */
-  constructor(bed: StoreBed, seat = 0) {
+  constructor(bed: StoreFixture, seat = 0) {
     this.#bed = bed
     this.#instant = 1_000_000 + seat
     this.requests = seat * 1_000_000
@@ -99,7 +99,7 @@ export class Rooms {
       const next = record.definition.recurring ? record.next + 1000 : NEVER
       openRun(record, new Run(record.nextAt, false), next)
     } else if (verb === 'miss' && record.definition.recurring && !record.paused && record.nextAt !== NEVER) {
-      passOver(record, record.nextAt, record.next + 1000)
+      advanceSchedule(record, record.nextAt, record.next + 1000)
       tasks.closed(record)
       tasks.updated(record, { times: true })
     } else if (verb === 'start' && run?.state === 'queued') {
@@ -125,7 +125,7 @@ export class Rooms {
       tasks.updated(record, { ...addManualRun(record, new Run(now, true)), request })
     } else if (verb === 'cancel') this.#cancel(record, now)
     else if (verb === 'redrive') this.#redrive(record)
-    else if (verb === 'drop' && isOver(record)) tasks.updated(record, { dropped: true })
+    else if (verb === 'drop' && isTaskFinished(record)) tasks.updated(record, { dropped: true })
   }
 
   /** Adds a follow-up to the outbox of `range`. If it is already there, removes it as delivered. */
@@ -146,7 +146,7 @@ export class Rooms {
     const range = tasks.rangeOf(id)
     const isGenerated = id.startsWith('0made')
     const made = definition(id, { recurring, isGenerated, n: this.requests++, madeAt: now, at: now + 500 })
-    if (record !== undefined && !isOver(record)) {
+    if (record !== undefined && !isTaskFinished(record)) {
       let next = recurring ? Math.max(now, record.lastAt) + 1000 : made.at
       while (record.findRun(next) !== undefined || next === record.lastAt) next++
       replaceDefinition(record, made, next, 0, ++this.#hlc, tasks.actorOf(tasks.subjectIn(range, false)))
@@ -156,7 +156,7 @@ export class Rooms {
       }
       return
     }
-    const before = tasks.lastLifeOf(id)
+    const before = tasks.lastGenerationOf(id)
     const dropped = this.#bed.states.all.get(range)?.vector.life ?? 0
     const life = Math.max(now, (before ?? 0) + 1, dropped + 1)
     const fresh = new TaskRecord<Run>(id, range, life, before === undefined, made)
@@ -177,14 +177,14 @@ export class Rooms {
     const failed = record.runs.findLast(each => each.state === 'failed')
     if (failed === undefined) return
     const request = { caller: CALLER, n: this.requests++, answer: '{}' }
-    this.#bed.tasks.updated(record, { ...retryByHand(record, failed), request })
+    this.#bed.tasks.updated(record, { ...retryManually(record, failed), request })
   }
 
   #end(record: TaskRecord, run: Run, state: RunEnd, now: number): void {
     const { tasks } = this.#bed
     endRun(run, state, now, Buffer.from(`"${state}"`))
-    const update = afterEnd(record, run, record.next, DEAD_MS)
-    const isLast = isOver(record)
+    const update = advanceAfterRun(record, run, record.next, DEAD_MS)
+    const isLast = isTaskFinished(record)
     tasks.updated(record, update)
     tasks.history.add(record, run, isLast)
     if (!record.gone) tasks.closed(record)
@@ -192,7 +192,7 @@ export class Rooms {
 
   #cancel(record: TaskRecord, now: number): void {
     const { tasks } = this.#bed
-    if (isOver(record) && !record.runs.some(run => run.state === 'failed')) return
+    if (isTaskFinished(record) && !record.runs.some(run => run.state === 'failed')) return
     const makeRun = (instant: number, manual: boolean): Run => new Run(instant, manual)
     const update = cancelTask(record, now, ++this.#hlc, tasks.actorOf(record), makeRun)
     const request = { caller: CALLER, n: this.requests++, answer: '{}' }

@@ -1,7 +1,7 @@
 /** Short store workloads for tests that inject a fault at every write. */
 
-import type { Judge } from './judge.ts'
-import type { StoreBed } from './test-bed.ts'
+import type { StoreChecker } from './judge.ts'
+import type { StoreFixture } from './test-bed.ts'
 
 /** The ids that the scripts use. */
 export const IDS = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']
@@ -13,7 +13,11 @@ export type Turn = readonly [acts: string, end: 'flush' | 'sync' | 'settle']
  * Runs a script. Each action is a symbol and a task ID: `+` schedules, `*` schedules a recurring task, `>` starts a
  * run, `.` completes, `!` fails, `?` retries, `=` toggles pause and `-` cancels.
  */
-export async function carryOut(bed: StoreBed, judge: Judge, turns: readonly Turn[]): Promise<void> {
+export async function carryOut(
+  bed: StoreFixture,
+  judge: StoreChecker,
+  turns: readonly Turn[],
+): Promise<void> {
   for (const [acts, end] of turns) {
     for (const [verb, id] of acts.split(' ').map(act => [act[0], act.slice(1)] as const)) {
       const [record] = await bed.run(bed.tasks.load([id]))

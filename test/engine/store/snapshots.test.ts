@@ -3,16 +3,16 @@
 import { expect, test } from 'vitest'
 import { utf8Of } from '../../../src/lib/bytes.ts'
 import { NEVER } from '../../../src/model/task/record.ts'
-import { Judge } from './judge.ts'
+import { StoreChecker } from './judge.ts'
 import { save } from './mesh-states.ts'
-import { StoreBed } from './test-bed.ts'
+import { StoreFixture } from './test-bed.ts'
 
 test.each([false, true])('a snapshot does not change while it is read (replicated: %s)', async replicated => {
-  const bed = new StoreBed({ replicated })
+  const bed = new StoreFixture({ replicated })
   await bed.open()
   if (replicated) for (const range of [0, 1]) save(bed, range)
   const { tasks, random } = bed
-  const writer = new Judge(bed, [])
+  const writer = new StoreChecker(bed, [])
   const model = new Map<string, string>()
   let version = 0
   const write = async (count: number): Promise<void> => {

@@ -2,22 +2,22 @@
 
 import { beforeEach, expect, test } from 'vitest'
 import { META_KEY } from '../../../src/engine/store/keys.ts'
-import { idHeadOf } from '../../../src/lib/id-generator.ts'
-import { Judge } from './judge.ts'
-import { OPTIONS, StoreBed } from './test-bed.ts'
+import { idTimePrefix } from '../../../src/lib/id-generator.ts'
+import { StoreChecker } from './judge.ts'
+import { OPTIONS, StoreFixture } from './test-bed.ts'
 
 const SEGMENT = 3000
 
-let bed: StoreBed
-let judge: Judge
+let bed: StoreFixture
+let judge: StoreChecker
 
 beforeEach(async () => {
-  bed = new StoreBed({ isInDatabase: true, journal: { ...OPTIONS.journal, segmentChangesMax: SEGMENT } })
+  bed = new StoreFixture({ isInDatabase: true, journal: { ...OPTIONS.journal, segmentChangesMax: SEGMENT } })
   await bed.open()
-  judge = new Judge(bed, [])
+  judge = new StoreChecker(bed, [])
 })
 
-const idOf = (n: number): string => `${idHeadOf(1e12 + n)}000_${String(n % 1000).padStart(3, '0')}abcdef`
+const idOf = (n: number): string => `${idTimePrefix(1e12 + n)}000_${String(n % 1000).padStart(3, '0')}abcdef`
 
 function create(from: number, count: number): void {
   for (let n = from; n < from + count; n++) judge.create(idOf(n), undefined)
@@ -46,7 +46,7 @@ test('neither a call nor the due loader waits for a whole segment to flush', asy
   bed.tasks.flush()
   await bed.clock.runUntil(() => counts.chunks === 1, 1000)
   expect(bed.tasks.peek(idOf(7))).toBeUndefined()
-  const [[record]] = await bed.run(Promise.all([bed.tasks.load([idOf(7)]), bed.tasks.spillWritten()]))
+  const [[record]] = await bed.run(Promise.all([bed.tasks.load([idOf(7)]), bed.tasks.flushBatchWritten()]))
   expect([record?.id, counts.segments]).toEqual([idOf(7), 0])
   expect(counts.chunks).toBeLessThan(3)
 })

@@ -7,8 +7,8 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { SimulatedNode } from '../../../sim/node.ts'
 import type { TaskRecord } from '../../../src/model/task/record.ts'
-import { Judge } from './judge.ts'
-import { StoreBed } from './test-bed.ts'
+import { StoreChecker } from './judge.ts'
+import { StoreFixture } from './test-bed.ts'
 
 const IDS = ['a', 'b', 'c', 'd', 'e', 'f']
 
@@ -68,7 +68,7 @@ const command: fc.Arbitrary<Command> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ type: fc.constant('close' as const) }) },
 ) as fc.Arbitrary<Command>
 
-async function carryOut(bed: StoreBed, judge: Judge, one: Command): Promise<void> {
+async function carryOut(bed: StoreFixture, judge: StoreChecker, one: Command): Promise<void> {
   const { tasks } = bed
   switch (one.type) {
     case 'flush':
@@ -105,7 +105,7 @@ async function carryOut(bed: StoreBed, judge: Judge, one: Command): Promise<void
   act(bed, judge, one.type, record)
 }
 
-function act(bed: StoreBed, judge: Judge, type: string, record: TaskRecord): void {
+function act(bed: StoreFixture, judge: StoreChecker, type: string, record: TaskRecord): void {
   if (type === 'begin' && !record.paused) judge.begin(record)
   else if (type === 'complete') judge.outcome(record, 'completed')
   else if (type === 'fail') judge.outcome(record, 'failed')
@@ -123,9 +123,9 @@ describe('a task store that crashes', () => {
         fc.array(command, { minLength: 20, maxLength: 90 }),
         fc.nat(),
         async (commands, seed) => {
-          const bed = new StoreBed({}, seed)
+          const bed = new StoreFixture({}, seed)
           await bed.open()
-          const judge = new Judge(bed, IDS)
+          const judge = new StoreChecker(bed, IDS)
           for (const one of commands) await carryOut(bed, judge, one)
           await bed.settle()
           await judge.check()

@@ -7,7 +7,7 @@ import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { type CrashOptions, SimulatedDisk, SimulatedStore } from '../../../sim/simulated-store.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import type { Applied } from '../../../src/engine/store/fold.ts'
-import { allOf } from '../../../src/engine/store/keys.ts'
+import { keysWithPrefix } from '../../../src/engine/store/keys.ts'
 import type { RangeSink } from '../../../src/engine/store/own-changes.ts'
 import { RangeStates } from '../../../src/engine/store/range-states.ts'
 import { type Started, TaskStore, type TaskStoreOptions } from '../../../src/engine/store/task-store.ts'
@@ -81,7 +81,7 @@ export class Crashed extends Error {}
 /** Called before every operation that modifies the disk. */
 export type WriteHook = (call: 'write' | 'clear', sync: boolean, ops: readonly StoreOp[]) => void
 
-export class StoreBed {
+export class StoreFixture {
   readonly clock = new VirtualClock()
   readonly disk: SimulatedDisk
   readonly options: TaskStoreOptions
@@ -242,9 +242,9 @@ export class StoreBed {
   }
 
   /** Returns the disk entries with this key prefix, in key order. */
-  async dump(letter: Parameters<typeof allOf>[0]): Promise<Array<[Uint8Array, Uint8Array]>> {
+  async dump(letter: Parameters<typeof keysWithPrefix>[0]): Promise<Array<[Uint8Array, Uint8Array]>> {
     const snapshot = this.disk.snapshot()
-    const { gte, lt } = allOf(letter)
+    const { gte, lt } = keysWithPrefix(letter)
     const text = (key: Uint8Array): string => Buffer.from(key).toString('latin1')
     const entries = snapshot.ascending(text(gte), text(lt), Number.POSITIVE_INFINITY)
     snapshot.close()

@@ -6,7 +6,7 @@
 import { beforeAll, describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { MemoryStore } from '../../../src/adapters/stores/memory-store.ts'
-import { History } from '../../../src/engine/store/history/ended-runs.ts'
+import { RecentResults } from '../../../src/engine/store/history/ended-runs.ts'
 import {
   type Actor,
   beginBlob,
@@ -16,24 +16,24 @@ import {
   openBlob,
   sealBlob,
 } from '../../../src/engine/store/journal-blob.ts'
-import { journalKey, setAsideKey, taskKey } from '../../../src/engine/store/keys.ts'
+import { corruptBlobKey, journalKey, taskKey } from '../../../src/engine/store/keys.ts'
 import { Memtable } from '../../../src/engine/store/memtable.ts'
 import { type Identity, startIdentity } from '../../../src/engine/store/meta.ts'
 import { decodeSnapshot, encodeSnapshot } from '../../../src/engine/store/record-codec.ts'
-import { type Replayed, replay } from '../../../src/engine/store/replay.ts'
-import { AloneReader } from '../../../src/engine/store/replay-alone.ts'
+import { type ReplayResult, replay } from '../../../src/engine/store/replay.ts'
+import { StandaloneBlobReader } from '../../../src/engine/store/replay-alone.ts'
 import { RequestLog } from '../../../src/engine/store/request-log.ts'
 import { ByteWriter, CorruptBytes } from '../../../src/lib/bytes.ts'
 import { writeCreated, writeUpdate } from '../../../src/model/task/change.ts'
 import { Run, TaskRecord } from '../../../src/model/task/record.ts'
-import { BY_NUMBER } from '../../../src/model/task/versions.ts'
+import { LOCAL_ACTOR_CODEC } from '../../../src/model/task/versions.ts'
 import { shown } from './judge.ts'
 import { definition, OPTIONS } from './test-bed.ts'
 
-type Outcome = Replayed & { readonly records: ReadonlyMap<string, TaskRecord> }
+type Outcome = ReplayResult & { readonly records: ReadonlyMap<string, TaskRecord> }
 type Change = (out: ByteWriter) => void
 
-const BY_FIRST = { actor: 0, actors: BY_NUMBER }
+const BY_FIRST = { actor: 0, actors: LOCAL_ACTOR_CODEC }
 const make = (_: TaskRecord, instant: number, manual: boolean): Run => new Run(instant, manual)
 
 describe('a corrupt journal', () => {
@@ -100,12 +100,12 @@ describe('a corrupt journal', () => {
         await store.write([{ type: 'put', key: journalKey(at + 1), value }], { sync: true })
     const memory = new Memtable<Run>({ ranges: 2, replicated: false, endedKeepMs: 1 })
     const requests = new RequestLog(1e9)
-    const history = new History(OPTIONS.history, () => undefined)
+    const history = new RecentResults(OPTIONS.history, () => undefined)
     const input = {
       ...{ store, identity, memory, requests, history, makeRun: make, repair, now: 0 },
-      ...{ goesOnBehindGaps: false, isInDatabase: false },
+      ...{ toleratesGaps: false, isInDatabase: false },
     }
-    return { ...(await replay(input, new AloneReader(input, new Map()))), records: memory.live }
+    return { ...(await replay(input, new StandaloneBlobReader(input, new Map()))), records: memory.live }
   }
 
   function texts({ records }: Outcome): string[] {
@@ -149,7 +149,7 @@ describe('a corrupt journal', () => {
     const broken = (blobs[1] as Uint8Array).slice(0, 30)
     const found = await replayed(blobs.with(1, broken), true)
     expect(found.cut).toEqual([2])
-    expect(await store.get(setAsideKey(2))).toEqual(broken)
+    expect(await store.get(corruptBlobKey(2))).toEqual(broken)
     expect([...found.records.values()].map(({ id, paused, runs }) => [id, paused, runs.length])).toEqual([
       ['a', false, 0],
       ['b', false, 1],

@@ -2,22 +2,22 @@
 
 import { beforeEach, describe, expect, test } from 'vitest'
 import { dueFrom, dueIdOf, taskKey } from '../../../src/engine/store/keys.ts'
-import { MeshRequests } from '../../../src/engine/store/mesh-request-log.ts'
+import { MeshRequestLog } from '../../../src/engine/store/mesh-request-log.ts'
 import { RequestLog } from '../../../src/engine/store/request-log.ts'
 import { isCarillonError } from '../../../src/errors.ts'
 import type { Run, TaskRecord } from '../../../src/model/task/record.ts'
-import { Judge } from './judge.ts'
+import { StoreChecker } from './judge.ts'
 import { carryOut, IDS } from './scripts.ts'
-import { CALLER, Crashed, OPTIONS, StoreBed } from './test-bed.ts'
+import { CALLER, Crashed, OPTIONS, StoreFixture } from './test-bed.ts'
 
 describe('store regression scenarios', () => {
-  let bed: StoreBed
-  let judge: Judge
+  let bed: StoreFixture
+  let judge: StoreChecker
 
   beforeEach(async () => {
-    bed = new StoreBed()
+    bed = new StoreFixture()
     await bed.open()
-    judge = new Judge(bed, IDS)
+    judge = new StoreChecker(bed, IDS)
   })
 
   async function restart(): Promise<void> {
@@ -156,9 +156,9 @@ describe('store regression scenarios', () => {
   test('trace 22: a record due within the load window is read by the cursor or stays in memory', async () => {
     // At each step of a flush, raise the horizon, wait for the in-flight batch and open the cursor.
     for (let steps = 0; steps < 60; steps++) {
-      const each = new StoreBed({}, steps)
+      const each = new StoreFixture({}, steps)
       await each.open()
-      const judgeOf = new Judge(each, IDS)
+      const judgeOf = new StoreChecker(each, IDS)
       await carryOut(each, judgeOf, [
         ['+a +b +c', 'sync'],
         ['+d +e +f +g', 'flush'],
@@ -166,7 +166,7 @@ describe('store regression scenarios', () => {
       for (let step = 0; step < steps; step++) await each.clock.step()
       const horizonEnd = each.clock.now() + 60_000
       each.holds = record => record.dueAt < horizonEnd
-      await each.run(each.tasks.spillWritten())
+      await each.run(each.tasks.flushBatchWritten())
       const read = new Set<string>()
       for (const range of [0, 1]) {
         const cursor = each.tasks.dueCursor(range, dueFrom(range))
@@ -294,7 +294,7 @@ describe('the request log', () => {
   })
 
   test('drops callers without retained requests when there are too many', () => {
-    for (const log of [new RequestLog(1000), new MeshRequests(1000)]) {
+    for (const log of [new RequestLog(1000), new MeshRequestLog(1000)]) {
       for (let i = 0; i < 10_001; i++) log.add(i.toString(16).padStart(16, '0'), 0, 0, 100, 'x')
       log.add(CALLER, 0, 0, 1000, 'x')
       log.sweep(1500)

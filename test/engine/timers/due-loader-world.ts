@@ -47,8 +47,8 @@ export class World implements DueLoaderStore<Run> {
       { aheadMs: AHEAD_MS, loadedMax, pageMax, rangesAtOnce },
       {
         loaded: record => this.#settle(this.#of(record)),
-        wantsBack: () => this.room > 0,
-        readAgain: () => () => undefined,
+        shouldReload: () => this.room > 0,
+        beginReload: () => () => undefined,
       },
     )
     this.dueLoader.start(RANGES)
@@ -62,7 +62,7 @@ export class World implements DueLoaderStore<Run> {
     return [...this.held.values()].filter(each => each.inMemory).length
   }
 
-  async spillWritten(): Promise<void> {
+  async flushBatchWritten(): Promise<void> {
     while (this.#spill !== undefined) await this.#spill
   }
 
@@ -99,7 +99,7 @@ export class World implements DueLoaderStore<Run> {
     if (!each.leaving) return
     each.leaving = false
     each.passedOver = true
-    this.dueLoader.passedOver(range, indexedDue, id)
+    this.dueLoader.markForReload(range, indexedDue, id)
   }
 
   // Test operations
@@ -136,7 +136,7 @@ export class World implements DueLoaderStore<Run> {
       each.dirty = false
       each.record.indexedDue = each.record.dueAt
     }
-    for (const { record } of chunk) this.nextDue.note(record.range, record.dueAt)
+    for (const { record } of chunk) this.nextDue.lowerBound(record.range, record.dueAt)
     const writing = new Set(chunk)
     this.#writing = writing
     this.#spill = this.#delay().then(() => {

@@ -222,12 +222,12 @@ describe('the due loader', () => {
         store: {
           size: 0,
           nextDue: new NextDue(),
-          spillWritten: () => Promise.resolve(),
+          flushBatchWritten: () => Promise.resolve(),
           dueCursor: (range, from) => {
             asked.push({ range, from })
             return {
               next: () => {
-                if (isAgain && asked.length === 1) dueLoader.passedOver(1, 10, 'early')
+                if (isAgain && asked.length === 1) dueLoader.markForReload(1, 10, 'early')
                 return Promise.resolve([])
               },
               close: () => Promise.resolve(),
@@ -238,12 +238,12 @@ describe('the due loader', () => {
         },
       },
       { aheadMs: 100, loadedMax: 10, pageMax: 5 },
-      { loaded: () => undefined, wantsBack: () => true, readAgain: () => () => undefined },
+      { loaded: () => undefined, shouldReload: () => true, beginReload: () => () => undefined },
     )
     dueLoader.start(2)
     await dueLoader.advance(0)
-    dueLoader.passedOver(0, 20, 'a')
-    dueLoader.passedOver(1, 30, 'b')
+    dueLoader.markForReload(0, 20, 'a')
+    dueLoader.markForReload(1, 30, 'b')
     asked.length = 0
     isAgain = true
     await dueLoader.advance(1)
@@ -256,7 +256,7 @@ describe('the due loader', () => {
     expect(made.dueLoader.covers(0, 0, 'a')).toBe(false)
     made.wake()
     await made.clock.advanceBy(10)
-    expect(made.dueLoader.reachedTo).toBe(AHEAD_MS)
+    expect(made.dueLoader.loadedUntil).toBe(AHEAD_MS)
     expect(made.dueLoader.covers(0, AHEAD_MS - 1, 'a')).toBe(true)
     expect(made.dueLoader.covers(1, AHEAD_MS, 'a')).toBe(false)
     expect(made.dueLoader.covers(0, Number.POSITIVE_INFINITY, 'a')).toBe(false)

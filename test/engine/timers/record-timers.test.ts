@@ -18,7 +18,7 @@ test('arming a record just before a wake-up leaves only one timer', async () => 
     failed: error => expect.unreachable(String(error)),
     turned: () => undefined,
   })
-  const host = { due: () => void dues++, slept: () => undefined, clockJumped: () => undefined }
+  const host = { due: () => void dues++, onWakeEnd: () => undefined, clockJumped: () => undefined }
   const timers = new RecordTimers<Run>({ clock }, { sleepMsMax: 1000, sliceMax: 16, sliceMs: 5 }, host)
   timers.start()
   await virtual.advanceBy(10_000)
@@ -31,7 +31,7 @@ test('a small backward clock step takes effect before the next wake-up', () => {
   const virtual = new VirtualClock()
   let skewMs = 175
   const clock = nodeClock(virtual, virtual, () => skewMs)
-  const host = { due: () => undefined, slept: () => undefined, clockJumped: () => undefined }
+  const host = { due: () => undefined, onWakeEnd: () => undefined, clockJumped: () => undefined }
   const timers = new RecordTimers<Run>({ clock }, { sleepMsMax: 1000, sliceMax: 16, sliceMs: 5 }, host)
   timers.start()
   skewMs = 0

@@ -1,15 +1,15 @@
 /** Tests workers that fetch runs over plain HTTP, as a program in any language would. */
 
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import type { EndAnswer, FetchedRun, OverRun, RunEnd } from '../../../src/api/contracts/workers.ts'
+import type { EndResponse, FetchedRun, RevokedLease, RunEnd } from '../../../src/api/contracts/workers.ts'
 import type { RunView } from '../../../src/model/task/views.ts'
 import { eventually } from '../../support/loopback-nodes.ts'
-import { type Answer, ApiBed } from '../bed.ts'
+import { type Answer, ApiFixture } from '../bed.ts'
 
-let bed: ApiBed
+let bed: ApiFixture
 
 beforeAll(async () => {
-  bed = await ApiBed.open({ log: false })
+  bed = await ApiFixture.open({ log: false })
 })
 
 afterAll(() => bed.close())
@@ -25,10 +25,10 @@ async function fetchRuns(
   return body.runs as unknown as [FetchedRun]
 }
 
-const end = async (...runs: RunEnd[]): Promise<EndAnswer> =>
-  (await post('end', { runs })).body as unknown as EndAnswer
-const beat = async (...runs: object[]): Promise<readonly OverRun[]> =>
-  (await post('heartbeat', { runs })).body.over as readonly OverRun[]
+const end = async (...runs: RunEnd[]): Promise<EndResponse> =>
+  (await post('end', { runs })).body as unknown as EndResponse
+const beat = async (...runs: object[]): Promise<readonly RevokedLease[]> =>
+  (await post('heartbeat', { runs })).body.over as readonly RevokedLease[]
 const runOf = async (id: string): Promise<RunView | undefined> => (await bed.node.runs(id))[0]
 
 describe('an HTTP worker', () => {
@@ -185,7 +185,7 @@ describe('an HTTP worker', () => {
 })
 
 test('a closing node accepts results from HTTP workers but dispatches no new runs', async () => {
-  const other = await ApiBed.open({ log: false })
+  const other = await ApiFixture.open({ log: false })
   const ask = (path: string, body: object): Promise<Answer> =>
     other.request('POST', `/v1/worker/${path}`, body)
   const ends: string[] = []

@@ -5,7 +5,7 @@ import {
   type Change,
   changeIdOf,
   readChange,
-  readHead,
+  readChangeHeader,
   readRuns,
   type Update,
   writeCreated,
@@ -210,7 +210,10 @@ test('decoding only the header of a change gives the same task ID', () => {
   fc.assert(
     fc.property(anyBytes, bytes => {
       const { id } = read(bytes)
-      expect([readHead(new ByteReader(bytes)).id, changeIdOf(new ByteReader(bytes))]).toEqual([id, id])
+      expect([readChangeHeader(new ByteReader(bytes)).id, changeIdOf(new ByteReader(bytes))]).toEqual([
+        id,
+        id,
+      ])
     }),
     runs(500),
   )

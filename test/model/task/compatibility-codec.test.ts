@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { encodeCall } from '../../../src/model/task/compatibility-codec.ts'
-import { checkedRequest } from '../../../src/model/wire/calls.ts'
+import { validateRequest } from '../../../src/model/wire/calls.ts'
 
 const RETRY = { method: 'retry', id: 'report', caller: '0123456789abcdef', n: 1, madeAt: 0 }
 
@@ -14,10 +14,10 @@ test.each([
   const request = { ...RETRY, ...options }
   const sent = JSON.parse(encodeCall(request))
   expect(sent).toEqual({ ...request, method })
-  expect(checkedRequest(sent)).toEqual(request)
+  expect(validateRequest(sent)).toEqual(request)
 })
 
 test('a redrive from version 0.3.0 is validated and decoded as a retry', () => {
-  expect(checkedRequest({ ...RETRY, method: 'redrive', payload: '1' })).toEqual({ ...RETRY, payload: '1' })
-  expect(() => checkedRequest({ ...RETRY, method: 'redrive', payload: 1 })).toThrow('payload')
+  expect(validateRequest({ ...RETRY, method: 'redrive', payload: '1' })).toEqual({ ...RETRY, payload: '1' })
+  expect(() => validateRequest({ ...RETRY, method: 'redrive', payload: 1 })).toThrow('payload')
 })

@@ -1,12 +1,19 @@
 import { expect, test } from 'vitest'
-import { handlerLimitOf, isHandlerLimit, rateText, strictest } from '../../../src/model/task/limits.ts'
+import {
+  isHandlerLimit,
+  parseHandlerLimit,
+  rateText,
+  strictestLimit,
+} from '../../../src/model/task/limits.ts'
 
 test('a limit applies per handler, per tenant, or both', () => {
-  expect(handlerLimitOf({ concurrency: 5 })).toEqual({ all: { concurrency: 5 } })
-  expect(handlerLimitOf({ rate: '100/m', per: 'tenant' })).toEqual({
+  expect(parseHandlerLimit({ concurrency: 5 })).toEqual({ all: { concurrency: 5 } })
+  expect(parseHandlerLimit({ rate: '100/m', per: 'tenant' })).toEqual({
     tenant: { rate: { max: 100, periodMs: 60_000 } },
   })
-  expect(handlerLimitOf([{ concurrency: 5 }, { concurrency: 2, per: 'tenant' }, { rate: '5/10s' }])).toEqual({
+  expect(
+    parseHandlerLimit([{ concurrency: 5 }, { concurrency: 2, per: 'tenant' }, { rate: '5/10s' }]),
+  ).toEqual({
     all: { concurrency: 5, rate: { max: 5, periodMs: 10_000 } },
     tenant: { concurrency: 2 },
   })
@@ -20,9 +27,9 @@ test('rates parse in common notations and round-trip', () => {
     ['7/1m30s', 7, 90_000],
     ['1/day', 1, 86_400_000],
   ] as const) {
-    const rate = handlerLimitOf({ rate: text }).all?.rate
+    const rate = parseHandlerLimit({ rate: text }).all?.rate
     expect(rate, text).toEqual({ max, periodMs })
-    expect(handlerLimitOf({ rate: rateText({ max, periodMs }) }).all?.rate).toEqual(rate)
+    expect(parseHandlerLimit({ rate: rateText({ max, periodMs }) }).all?.rate).toEqual(rate)
   }
 })
 
@@ -43,7 +50,7 @@ test('an invalid limit is rejected with the field name', () => {
     [{ waiting: 0 }, 'limit.waiting'],
     [[{ concurrency: 1 }, { concurrency: 1.5 }], 'limit[1].concurrency'],
   ] as const)
-    expect(() => handlerLimitOf(limit), JSON.stringify(limit)).toThrow(expect.objectContaining({ field }))
+    expect(() => parseHandlerLimit(limit), JSON.stringify(limit)).toThrow(expect.objectContaining({ field }))
 })
 
 test('combining limits takes the strictest value of each field', () => {
@@ -51,12 +58,12 @@ test('combining limits takes the strictest value of each field', () => {
     { concurrency: 5, rate: '100/m' },
     { concurrency: 3, rate: '2/s' },
     { concurrency: 9, per: 'tenant' },
-  ].map(each => handlerLimitOf(each))
-  expect(strictest(limits)).toEqual({
+  ].map(each => parseHandlerLimit(each))
+  expect(strictestLimit(limits)).toEqual({
     all: { concurrency: 3, rate: { max: 100, periodMs: 60_000 } },
     tenant: { concurrency: 9 },
   })
-  expect(strictest([])).toBeUndefined()
+  expect(strictestLimit([])).toBeUndefined()
 })
 
 test('isHandlerLimit validates limits received from another process', () => {

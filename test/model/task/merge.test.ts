@@ -8,12 +8,12 @@ import { describe, expect, test } from 'vitest'
 import { decodeSnapshot, encodeSnapshot } from '../../../src/engine/store/record-codec.ts'
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
 import { readChange, type Update, writeCreated, writeUpdate } from '../../../src/model/task/change.ts'
-import { applyChange, hasEnded, type Merged, mergeRecords } from '../../../src/model/task/merge.ts'
+import { applyChange, hasEnded, type MergeResult, mergeRecords } from '../../../src/model/task/merge.ts'
 import { NEVER, NOT_YET, Run, type TaskRecord } from '../../../src/model/task/record.ts'
 import { isRunEnd, RUN_STATES, type RunState } from '../../../src/model/task/states.ts'
-import { STEP_ENTRY } from '../../../src/model/task/steps/entries.ts'
+import { STEP_ENTRY_DEFAULTS } from '../../../src/model/task/steps/entries.ts'
 import { Steps } from '../../../src/model/task/steps.ts'
-import { BY_NUMBER, meshFence, type Version } from '../../../src/model/task/versions.ts'
+import { LOCAL_ACTOR_CODEC, meshFence, type Version } from '../../../src/model/task/versions.ts'
 import { definitionOf, EVERY_SECOND, recordOf, runOf, runs } from '../../support/tasks.ts'
 
 /** A journal entry. */
@@ -54,7 +54,7 @@ const updated = (actor: number, n: number, parts: Parts, update: Update): Entry 
     const record = shaped({ actor: FOUNDER, ...parts })
     record.pausedVersion = { rev, hlc, actor: by }
     record.cancelVersion = { rev, hlc, actor: by }
-    writeUpdate(out, record, update, { actor, actors: BY_NUMBER })
+    writeUpdate(out, record, update, { actor, actors: LOCAL_ACTOR_CODEC })
   })
 
 /** The actor that creates the task. */
@@ -76,8 +76,8 @@ const ran = (actor: number, n: number, list: readonly Run[], parts?: Parts): Ent
 const dropped = (actor: number, n: number, parts: Parts = {}): Entry =>
   updated(actor, n, parts, { dropped: true })
 
-function apply(base: TaskRecord | undefined, { actor, n, bytes }: Entry): Merged<Run> {
-  const change = readChange(new ByteReader(bytes), BY_NUMBER)
+function apply(base: TaskRecord | undefined, { actor, n, bytes }: Entry): MergeResult<Run> {
+  const change = readChange(new ByteReader(bytes), LOCAL_ACTOR_CODEC)
   const makeRun = (_: TaskRecord, instant: number, manual: boolean): Run => new Run(instant, manual)
   return applyChange(base, change, { actor, n, range: 0, makeRun, compareActors: (a, b) => a - b })
 }
@@ -751,7 +751,7 @@ describe('a duplicate change', () => {
 })
 
 test("a workflow message keeps the run's state and wakes a run that waits for it", () => {
-  const open = { ...STEP_ENTRY, state: 'open', at: 5000 } as const
+  const open = { ...STEP_ENTRY_DEFAULTS, state: 'open', at: 5000 } as const
   const stepped = (state: RunState, kind: 'wait' | 'message', key: string): Run => {
     const run = runOf(2000, { state, attempt: 1, retryAt: NEVER, steps: new Steps() })
     run.steps?.add({ ...open, kind, key })

@@ -107,7 +107,13 @@ export function walk(
  * Returns the pattern's occurrences in [from, to], following docs/guides/time-zones.md. `walked` must extend beyond
  * that interval.
  */
-export function judge(walked: Walk, pattern: string, policy: Policy, from: number, to: number): number[] {
+export function expectedOccurrences(
+  walked: Walk,
+  pattern: string,
+  policy: Policy,
+  from: number,
+  to: number,
+): number[] {
   const matches = matcher(pattern)
   const star = fieldsOf(pattern)
     .slice(1, 3)

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { type RetryPolicy, retryDelayMs, retryStepMs } from '../../../src/model/task/retry.ts'
+import { type RetryPolicy, retryBackoffMs, retryDelayMs } from '../../../src/model/task/retry.ts'
 
 const exponential: RetryPolicy = {
   kind: 'exponential',
@@ -42,7 +42,7 @@ describe('retryDelayMs', () => {
           const factor =
             policy.kind === 'immediate' ? 0 : policy.kind === 'fixed' ? 1 : 2 ** Math.min(retry, 60)
           const step = Math.min(policy.baseMs * factor, policy.maxDelayMs)
-          expect(retryStepMs(policy, retry)).toBe(step)
+          expect(retryBackoffMs(policy, retry)).toBe(step)
           expect(retryDelayMs(policy, retry, () => drawn)).toBe(policy.jitter ? drawn * step : step)
         },
       ),

@@ -2,18 +2,23 @@
 
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { ByteReader, ByteWriter, readable } from '../../../src/lib/bytes.ts'
-import { STEP_ENTRY, STEP_KINDS, STEP_STATES, type StepEntry } from '../../../src/model/task/steps/entries.ts'
-import { keyOf, nameOfKey, numbered } from '../../../src/model/task/steps/keys.ts'
+import { ByteReader, ByteWriter, tryDecode } from '../../../src/lib/bytes.ts'
+import {
+  STEP_ENTRY_DEFAULTS,
+  STEP_KINDS,
+  STEP_STATES,
+  type StepEntry,
+} from '../../../src/model/task/steps/entries.ts'
+import { nameOfKey, parseStepKey, stepKeyOf } from '../../../src/model/task/steps/keys.ts'
 import { receiptOf } from '../../../src/model/task/steps/receipts.ts'
 import { readSteps, Steps } from '../../../src/model/task/steps.ts'
 import {
-  decodeKnown,
-  decodeNews,
+  decodeRecordedSteps,
   decodeSteps,
-  encodeKnown,
-  encodeNews,
+  decodeStepUpdate,
+  encodeRecordedSteps,
   encodeSteps,
+  encodeStepUpdate,
 } from '../../../src/model/wire/steps.ts'
 import { definitionOf, recordOf, runOf, runs } from '../../support/tasks.ts'
 
@@ -74,7 +79,7 @@ test('steps round-trip, and a change encodes only new entries', () => {
     fc.property(steps, entry, (made, later) => {
       const of = stepsOf(made)
       expect(shown(copyOf(of))).toEqual(shown(of))
-      of.said()
+      of.markJournaled()
       expect(copyOf(of, false).size).toBe(0)
       const before = copyOf(of)
       of.add(later)
@@ -99,7 +104,7 @@ test('step messages round-trip, and damaged bytes throw only CorruptBytes', () =
     fc.property(message, said => {
       expect(decodeSteps(encodeSteps(said))).toEqual(said)
       const news = { committed: said.number, entries: said.entries }
-      expect(decodeNews(encodeNews(news))).toEqual(news)
+      expect(decodeStepUpdate(encodeStepUpdate(news))).toEqual(news)
     }),
     runs(500),
   )
@@ -108,8 +113,8 @@ test('step messages round-trip, and damaged bytes throw only CorruptBytes', () =
       const bytes = encodeSteps(said)
       bytes[at % bytes.length] = byte
       // `readable` catches CorruptBytes and rethrows any other error.
-      readable(() => decodeSteps(bytes))
-      readable(() => decodeNews(bytes))
+      tryDecode(() => decodeSteps(bytes))
+      tryDecode(() => decodeStepUpdate(bytes))
     }),
     runs(2000),
   )
@@ -120,15 +125,15 @@ describe('workflow messages across restarts', () => {
   const changeOf = (of: Steps): Uint8Array => {
     const out = new ByteWriter()
     of.write(out, false)
-    of.said()
+    of.markJournaled()
     return out.take()
   }
   const apply = (into: Steps, change: Uint8Array) => into.merge(readSteps(new ByteReader(change)))
   const untaken = (of: Steps) =>
-    [...of.came()].flatMap(({ key, state }) => (state === 'open' ? key : [])).sort()
+    [...of.incomingEntries()].flatMap(({ key, state }) => (state === 'open' ? key : [])).sort()
   const send = (to: Steps, key: string) =>
     to.add({
-      ...STEP_ENTRY,
+      ...STEP_ENTRY_DEFAULTS,
       kind: 'message',
       key,
       state: 'open',
@@ -221,7 +226,7 @@ test('each message is pending or consumed by one wait, however concurrent attemp
       for (const [consumed, times] of attempts) {
         const entries = consumed.flatMap((key, i): StepEntry[] => {
           const message: StepEntry = {
-            ...STEP_ENTRY,
+            ...STEP_ENTRY_DEFAULTS,
             kind: 'message',
             key,
             state: 'done',
@@ -233,7 +238,7 @@ test('each message is pending or consumed by one wait, however concurrent attemp
         all.merge(stepsOf({ generation: 0, entries }))
       }
       for (const each of [all, copyOf(all)]) {
-        const seen = [...decodeKnown(encodeKnown(each, 0), 0).values()].filter(
+        const seen = [...decodeRecordedSteps(encodeRecordedSteps(each, 0), 0).values()].filter(
           ({ state }) => state !== 'failed',
         )
         expect(seen.map(({ body }) => Buffer.from(body).toString()).sort()).toEqual(
@@ -249,9 +254,9 @@ test('each message is pending or consumed by one wait, however concurrent attemp
 test('a waiting run follows the waits that a concurrent attempt has reached', () => {
   const run = runOf(0, { state: 'waiting', retryAt: Number.POSITIVE_INFINITY })
   run.steps = new Steps()
-  run.steps.add({ ...STEP_ENTRY, kind: 'begin', key: '', state: 'done', tries: 1 })
-  run.steps.add({ ...STEP_ENTRY, kind: 'sleep', key: 'sleep', state: 'open', at: 70 })
-  expect(recordOf(definitionOf({})).goesOnAt(run)).toBe(70)
+  run.steps.add({ ...STEP_ENTRY_DEFAULTS, kind: 'begin', key: '', state: 'done', tries: 1 })
+  run.steps.add({ ...STEP_ENTRY_DEFAULTS, kind: 'sleep', key: 'sleep', state: 'open', at: 70 })
+  expect(recordOf(definitionOf({})).resumeTimeOf(run)).toBe(70)
 })
 
 test('step keys are unique and decode to their name and number, even above 10,000', () => {
@@ -262,9 +267,9 @@ test('step keys are unique and decode to their name and number, even above 10,00
   )
   fc.assert(
     fc.property(asked, asked, (a, b) => {
-      const [key, other] = [a, b].map(each => keyOf('wait', 'x', ...each)) as [string, string]
+      const [key, other] = [a, b].map(each => stepKeyOf('wait', 'x', ...each)) as [string, string]
       expect(key === other).toBe(String(a) === String(b))
-      expect([nameOfKey(key), numbered(key)]).toEqual(['x', ['x', a[0]]])
+      expect([nameOfKey(key), parseStepKey(key)]).toEqual(['x', ['x', a[0]]])
     }),
     runs(500),
   )
@@ -272,7 +277,7 @@ test('step keys are unique and decode to their name and number, even above 10,00
 
 describe('a waiting run resumes', () => {
   const open = (kind: StepEntry['kind'], key: string, at: number, body = ''): StepEntry => ({
-    ...STEP_ENTRY,
+    ...STEP_ENTRY_DEFAULTS,
     kind,
     key,
     state: 'open',

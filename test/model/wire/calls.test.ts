@@ -4,12 +4,12 @@ import fc from 'fast-check'
 import { describe, expect, expectTypeOf, test } from 'vitest'
 import { CorruptBytes } from '../../../src/lib/bytes.ts'
 import {
-  type CallAnswers,
   type CallRequest,
+  type CallResponses,
   type ChangeRequest,
-  checkedRequest,
   type EngineEvent,
-  isAboutTask,
+  isTaskRequest,
+  validateRequest,
 } from '../../../src/model/wire/calls.ts'
 import { name, runs } from '../../support/tasks.ts'
 
@@ -58,24 +58,24 @@ describe('a call', () => {
     { method: 'status', own: 'yes' },
     { method: 'pause', id: 'a', n: 1, madeAt: 1 },
   ])('with invalid fields is rejected: %j', bad => {
-    expect(() => checkedRequest(bad)).toThrow(CorruptBytes)
+    expect(() => validateRequest(bad)).toThrow(CorruptBytes)
   })
 
   test.each(['later', 'constructor'])(
     'with the unknown method %s passes validation but is not routed to an owner',
     method => {
-      expect(isAboutTask(checkedRequest({ method, id: 5 }))).toBe(false)
+      expect(isTaskRequest(validateRequest({ method, id: 5 }))).toBe(false)
     },
   )
 
   test('is routed to the task owner by method, not by the presence of an ID', () => {
-    expect(isAboutTask({ method: 'explain', id: 'a' })).toBe(true)
-    expect(isAboutTask({ method: 'known', id: 'a' })).toBe(false)
-    expect(isAboutTask({ method: 'ring', id: 'a' })).toBe(false)
+    expect(isTaskRequest({ method: 'explain', id: 'a' })).toBe(true)
+    expect(isTaskRequest({ method: 'known', id: 'a' })).toBe(false)
+    expect(isTaskRequest({ method: 'ring', id: 'a' })).toBe(false)
   })
 
   test('has a response type for every method', () => {
-    expectTypeOf<CallRequest['method']>().toEqualTypeOf<keyof CallAnswers>()
+    expectTypeOf<CallRequest['method']>().toEqualTypeOf<keyof CallResponses>()
   })
 
   test('that changes something carries its requestId', () => {

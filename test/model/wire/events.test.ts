@@ -2,10 +2,10 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { CorruptBytes } from '../../../src/lib/bytes.ts'
 import {
-  batchText,
   type MeshEvent,
   matchesEvent,
   readBatch,
+  serializeBatch,
   topicsOf,
 } from '../../../src/model/wire/events.ts'
 import { runs } from '../../support/tasks.ts'
@@ -17,12 +17,12 @@ const START: MeshEvent = { type: 'start', ...ABOUT, at: 5, node: 'n1' }
 describe('events of the mesh', () => {
   test("round-trip through a batch and get the batch's node", () => {
     const { node: _, ...event } = START
-    const batch = readBatch(batchText(HEAD, [JSON.stringify(event)]))
+    const batch = readBatch(serializeBatch(HEAD, [JSON.stringify(event)]))
     expect(batch).toEqual({ ...HEAD, events: [START] })
   })
 
   test('a fuzzed batch is either valid or throws CorruptBytes', () => {
-    const text = batchText(HEAD, ['{"type":"start","at":5}'])
+    const text = serializeBatch(HEAD, ['{"type":"start","at":5}'])
     const bad = fc.oneof(
       fc.string(),
       fc.jsonValue().map(value => JSON.stringify(value)),

@@ -9,7 +9,7 @@ import type { CallRequest } from '../../../src/model/wire/calls.ts'
 import { ITEMS_MAX, MESSAGE, SCHEDULE_STATUS, wireError } from '../../../src/model/wire/frame.ts'
 import { ABORT_REASONS, OUTCOMES, writeOutcome } from '../../../src/model/wire/worker-protocol.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../../src/ports/worker-channel.ts'
-import { badBytes, definitionBytes, definitionInput, meddled, runs } from '../../support/tasks.ts'
+import { badBytes, corruptedBytes, definitionBytes, definitionInput, runs } from '../../support/tasks.ts'
 
 const DEFINITION = {
   id: 'task',
@@ -97,15 +97,15 @@ class Ear {
     }
     const nothing = (): void => undefined
     this.#connection = new WorkerConnection<LiveRun>({
-      loaded: nothing,
-      announced: nothing,
+      onLoadChanged: nothing,
+      onHello: nothing,
       handlerChanged: nothing,
       started: nothing,
       ended: nothing,
       closed: nothing,
       progress: nothing,
       log: nothing,
-      said: nothing,
+      onStepMessage: nothing,
       write: nothing,
     })
     this.#session = new Session(channel, this.#connection, {
@@ -238,7 +238,7 @@ describe('a frame', () => {
   test('of arbitrary bytes is handled or closes the session, without failing the engine', () => {
     let heard = 0
     fc.assert(
-      fc.property(fc.oneof(badBytes(goodFrame), meddled(goodFrame), goodFrame), bytes => {
+      fc.property(fc.oneof(badBytes(goodFrame), corruptedBytes(goodFrame), goodFrame), bytes => {
         const ear = new Ear().hear(bytes)
         expect(ear.failures).toEqual([])
         if (!ear.closed) heard++

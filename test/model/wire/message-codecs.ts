@@ -7,11 +7,11 @@ import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
 import { decode, encode, type Layout } from '../../../src/lib/layout.ts'
 import { Actors } from '../../../src/model/task/versions.ts'
 import { EPOCH_MESSAGE } from '../../../src/protocols/consensus/epoch-client.ts'
-import { ANSWERS, Epochs, STEPS } from '../../../src/protocols/consensus/epochs.ts'
-import { COPY } from '../../../src/protocols/consensus/group.ts'
+import { EPOCH_RESULTS, Epochs, STEPS } from '../../../src/protocols/consensus/epochs.ts'
+import { SNAPSHOT } from '../../../src/protocols/consensus/group.ts'
 import { GENERATION } from '../../../src/protocols/consensus/group-disk.ts'
 import { ENTRY, RAFT_MESSAGE } from '../../../src/protocols/consensus/raft/messages.ts'
-import { encodeNews } from '../../../src/protocols/membership/member-codec.ts'
+import { encodeGossipUpdate } from '../../../src/protocols/membership/member-codec.ts'
 import {
   decodeMessage,
   type Envelope,
@@ -42,7 +42,7 @@ const leading = <T>(layout: Layout<T>): Codec<T> => ({
 export const CODECS: Readonly<Record<string, Codec>> = {
   membership: {
     write: ({ meshId, startId, message }: Envelope) => {
-      const sent = 'news' in message ? { ...message, news: message.news.map(encodeNews) } : message
+      const sent = 'news' in message ? { ...message, news: message.news.map(encodeGossipUpdate) } : message
       return encodeMessage(meshId, startId, sent as OutgoingMessage)
     },
     read: decodeMessage,
@@ -66,11 +66,11 @@ export const CODECS: Readonly<Record<string, Codec>> = {
   },
   raft: leading(RAFT_MESSAGE),
   entry: leading(ENTRY),
-  copy: leading(COPY),
+  copy: leading(SNAPSHOT),
   generation: leading(GENERATION),
   epoch: leading(EPOCH_MESSAGE),
   steps: whole(STEPS),
-  answers: whole(ANSWERS),
+  answers: whole(EPOCH_RESULTS),
   epochs: { write: (epochs: Epochs) => epochs.encode(), read: Epochs.decode },
 }
 

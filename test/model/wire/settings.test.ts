@@ -2,9 +2,9 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { CorruptBytes } from '../../../src/lib/bytes.ts'
 import {
-  changed,
+  applyEntryChange,
   entriesOf,
-  joined,
+  mergeSettings,
   NO_SETTING,
   readSetting,
   type Setting,
@@ -26,7 +26,10 @@ const step = fc.record({
 
 /** Applies the steps sequentially as the writer `by`. */
 const withSteps = (from: Setting, steps: readonly { entry: string; value: unknown }[], by: string): Setting =>
-  steps.reduce((setting, each, i) => changed(setting, { ...each, version: null }, `${by}-${i}`, i), from)
+  steps.reduce(
+    (setting, each, i) => applyEntryChange(setting, { ...each, version: null }, `${by}-${i}`, i),
+    from,
+  )
 
 const branches = fc
   .tuple(fc.array(step), fc.array(step), fc.array(step), fc.array(step))
@@ -39,9 +42,9 @@ describe('a shared setting', () => {
   test('converges in any merge order', () => {
     fc.assert(
       fc.property(branches, ([a, b, c]) => {
-        const text = settingText(joined(joined(a, b), c))
-        expect(settingText(joined(c, joined(b, a)))).toBe(text)
-        expect(settingText(joined(joined(a, b), joined(c, a)))).toBe(text)
+        const text = settingText(mergeSettings(mergeSettings(a, b), c))
+        expect(settingText(mergeSettings(c, mergeSettings(b, a)))).toBe(text)
+        expect(settingText(mergeSettings(mergeSettings(a, b), mergeSettings(c, a)))).toBe(text)
       }),
       runs(300),
     )
@@ -57,27 +60,27 @@ describe('a shared setting', () => {
   })
 
   test('keeps the entries added on both sides of a partition', () => {
-    const a = changed(NO_SETTING, { entry: 'a', value: 1, version: null }, 'w1-0', 1)
-    const b = changed(NO_SETTING, { entry: 'b', value: 2, version: null }, 'w2-0', 1)
-    expect([...entriesOf(joined(a, b))]).toEqual([
+    const a = applyEntryChange(NO_SETTING, { entry: 'a', value: 1, version: null }, 'w1-0', 1)
+    const b = applyEntryChange(NO_SETTING, { entry: 'b', value: 2, version: null }, 'w2-0', 1)
+    expect([...entriesOf(mergeSettings(a, b))]).toEqual([
       ['a', { value: 1, version: 'w1-0' }],
       ['b', { value: 2, version: 'w2-0' }],
     ])
   })
 
   test('lets a removal win over concurrent edits, until the entry is recreated', () => {
-    const base = changed(NO_SETTING, { entry: 'key', value: 1, version: null }, 'w-0', 1)
-    const removed = changed(base, { entry: 'key', value: null, version: 'w-0' }, 'w1-1', 2)
+    const base = applyEntryChange(NO_SETTING, { entry: 'key', value: 1, version: null }, 'w-0', 1)
+    const removed = applyEntryChange(base, { entry: 'key', value: null, version: 'w-0' }, 'w1-1', 2)
     const edited = withSteps(
       base,
       [2, 3, 4].map(value => ({ entry: 'key', value })),
       'w2',
     )
-    const both = joined(edited, removed)
+    const both = mergeSettings(edited, removed)
     expect(entriesOf(both).size).toBe(0)
     expect(versionOf(both, 'key')).toBeNull()
-    const again = changed(both, { entry: 'key', value: 5, version: null }, 'w-9', 3)
-    expect(entriesOf(joined(again, edited)).get('key')).toEqual({ value: 5, version: 'w-9' })
+    const again = applyEntryChange(both, { entry: 'key', value: 5, version: null }, 'w-9', 3)
+    expect(entriesOf(mergeSettings(again, edited)).get('key')).toEqual({ value: 5, version: 'w-9' })
   })
 
   test('drops tombstones after a year', () => {
@@ -89,8 +92,8 @@ describe('a shared setting', () => {
       ],
       'w',
     )
-    expect(changed(removed, { entry: 'new', value: 1, version: null }, 'w-2', YEAR / 2).size).toBe(2)
-    expect(changed(removed, { entry: 'new', value: 1, version: null }, 'w-2', YEAR + 2).size).toBe(1)
+    expect(applyEntryChange(removed, { entry: 'new', value: 1, version: null }, 'w-2', YEAR / 2).size).toBe(2)
+    expect(applyEntryChange(removed, { entry: 'new', value: 1, version: null }, 'w-2', YEAR + 2).size).toBe(1)
   })
 
   test('parses fuzzed text or throws CorruptBytes', () => {

@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest'
 import { encode } from '../../../src/lib/layout.ts'
-import { type EpochAnswer, STEPS } from '../../../src/protocols/consensus/epochs.ts'
+import { type EpochResult, STEPS } from '../../../src/protocols/consensus/epochs.ts'
 import type { Group } from '../../../src/protocols/consensus/group.ts'
 import { FIRST_GENERATION, GroupDisk } from '../../../src/protocols/consensus/group-disk.ts'
 import type { RaftOutput } from '../../../src/protocols/consensus/raft/output.ts'
@@ -9,7 +9,7 @@ import { EpochWorld, idOf, marksOf, startOf } from './world.ts'
 
 /** Sends a request and returns the response, or undefined after `ms`. */
 async function asked(world: EpochWorld, id: string, steps: Parameters<EpochWorld['ask']>[1], ms = 10_000) {
-  let told: readonly EpochAnswer[] | undefined
+  let told: readonly EpochResult[] | undefined
   world.ask(id, steps, answers => {
     told = answers
   })
@@ -126,7 +126,7 @@ test('without a majority, requests get no response until the group is reset', as
   world.crash(idOf(2))
   const steps = [{ kind: 'acquire', range: 1, after: 1, holder: startOf(idOf(0), 1) }] as const
   expect(await asked(world, idOf(0), steps)).toBeUndefined()
-  const renewed = world.of(idOf(0)).service?.group.renew()
+  const renewed = world.of(idOf(0)).service?.group.recover()
   await world.clock.advanceBy(100)
   await renewed
   const look = await asked(world, idOf(0), [{ kind: 'look', range: 1, epoch: 1 }])
@@ -157,7 +157,7 @@ test('losing the leader while shrinking from three voters to two is reported as 
   groupOf(leader).viewChanged()
   await world.clock.advanceBy(600)
   world.gone.delete(dropped)
-  expect(groupOf(kept).missed).toBeUndefined()
+  expect(groupOf(kept).missingQuorum).toBeUndefined()
   world.crash(leader)
   // After its restart, `kept` has a lower commit index than `dropped`.
   world.crash(kept)
@@ -167,14 +167,15 @@ test('losing the leader while shrinking from three voters to two is reported as 
   groupOf(kept).learn(groupOf(dropped).known)
   expect(await asked(world, kept, steps)).toBeUndefined()
   groupOf(dropped).learn(groupOf(kept).known)
-  for (const id of [kept, dropped]) expect(groupOf(id).missed).toEqual({ away: [leader], left: [kept] })
+  for (const id of [kept, dropped])
+    expect(groupOf(id).missingQuorum).toEqual({ away: [leader], left: [kept] })
 
-  const renewed = groupOf(kept).renew()
+  const renewed = groupOf(kept).recover()
   await world.clock.advanceBy(100)
   await renewed
   expect(await asked(world, kept, [{ kind: 'look', range: 1, epoch: 1 }])).toBeDefined()
   groupOf(dropped).learn(groupOf(kept).known)
-  for (const id of [kept, dropped]) expect(groupOf(id).missed).toBeUndefined()
+  for (const id of [kept, dropped]) expect(groupOf(id).missingQuorum).toBeUndefined()
 })
 
 test('a voter change proposed in an earlier term is ignored', async () => {
@@ -185,9 +186,9 @@ test('a voter change proposed in an earlier term is ignored', async () => {
   const { term = 0, ...known } = group.known
   const proposedIn = (term: number) => ({ index: 100, term, voters: [idOf(0), idOf(7)] })
   group.learn({ ...known, term, proposed: proposedIn(term - 1) })
-  expect(group.missed).toBeUndefined()
+  expect(group.missingQuorum).toBeUndefined()
   group.learn({ ...known, term, proposed: proposedIn(term) })
-  expect(group.missed?.away).toEqual([idOf(7)])
+  expect(group.missingQuorum?.away).toEqual([idOf(7)])
 })
 
 test('a member that crashes while joining a new group keeps no log from the old group', async () => {
@@ -276,7 +277,7 @@ test('the log is written in order when a new leader proposes from within its own
   let hasProposed = false
   // Put an entry in the first output of the active leader. The waiting requests are proposed after that entry.
   using _ = vi.spyOn(Raft.prototype, 'take').mockImplementation(function (this: Raft) {
-    if (this.mayAct && !hasProposed) hasProposed = this.propose(encode(STEPS, [])) !== undefined
+    if (this.isReadyLeader && !hasProposed) hasProposed = this.propose(encode(STEPS, [])) !== undefined
     return take.call(this)
   })
   world.lossRate = 1

@@ -2,10 +2,10 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   type AttemptEvent,
+  cloneEvent,
   decodeReport,
   encodeReport,
   type Report,
-  retained,
 } from '../../../src/engine/runs/strict/report.ts'
 import { CorruptBytes } from '../../../src/lib/bytes.ts'
 import { OUTCOMES } from '../../../src/model/wire/worker-protocol.ts'
@@ -97,7 +97,7 @@ test('a retained event does not change when its frame is reused', () => {
   fc.assert(
     fc.property(reports, report => {
       const frame = Buffer.from(encodeReport(report))
-      const event = retained(decodeReport(frame).event)
+      const event = cloneEvent(decodeReport(frame).event)
       frame.fill(0xaa)
       expect(event).toEqual(report.event)
     }),

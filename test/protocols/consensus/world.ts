@@ -7,7 +7,7 @@ import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { SimulatedDisk, SimulatedStore } from '../../../sim/simulated-store.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import { EpochService, type EpochServiceOptions } from '../../../src/protocols/consensus/epoch-client.ts'
-import type { EpochAnswer, EpochStep, Marks } from '../../../src/protocols/consensus/epochs.ts'
+import type { EpochResult, EpochStep, Marks } from '../../../src/protocols/consensus/epochs.ts'
 import { firstVotersOf } from '../../../src/protocols/consensus/group.ts'
 
 export const OPTIONS: EpochServiceOptions = {
@@ -113,7 +113,7 @@ export class EpochWorld {
   }
 
   get leader(): string | undefined {
-    return this.up.find(({ service }) => service?.group.mayAct)?.id
+    return this.up.find(({ service }) => service?.group.isReadyLeader)?.id
   }
 
   of(id: string): Node {
@@ -131,7 +131,7 @@ export class EpochWorld {
     })
   }
 
-  ask(id: string, steps: readonly EpochStep[], done: (answers: readonly EpochAnswer[]) => void): void {
+  ask(id: string, steps: readonly EpochStep[], done: (answers: readonly EpochResult[]) => void): void {
     this.of(id).service?.ask(steps, answers => {
       this.answered++
       for (const [i, answer] of answers.entries()) this.#judge(steps[i] as EpochStep, answer)
@@ -139,7 +139,7 @@ export class EpochWorld {
     })
   }
 
-  #judge(step: EpochStep, { ok, epoch, marks, range }: EpochAnswer): void {
+  #judge(step: EpochStep, { ok, epoch, marks, range }: EpochResult): void {
     if (!ok) return
     const truth: Truth = this.#truth.get(range) ?? { holders: new Map(), committed: [] }
     this.#truth.set(range, truth)

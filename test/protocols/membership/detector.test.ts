@@ -41,7 +41,7 @@ class Bench {
           this.pings.push({ store, seq })
           if (!this.answers(store)) return
           this.detector.markAlive(store, this.now)
-          this.detector.answered(seq, this.now)
+          this.detector.onAck(seq, this.now)
         },
         pingThrough: (helper, store, seq) => this.through.push({ helper, store, seq, at: this.now }),
         nack: (_asker, seq) => this.nacks.push(seq),
@@ -66,7 +66,7 @@ class Bench {
   run(ms: number): void {
     for (const end = this.now + ms; this.now < end; ) {
       this.now += lan.beatMs
-      this.detector.beat(this.now, 0)
+      this.detector.tick(this.now, 0)
     }
   }
 }
@@ -107,7 +107,7 @@ test('an indirect ack prevents suspicion', () => {
   const bench = new Bench(6)
   bench.run(1000 + lan.ackMs)
   const [first] = bench.through
-  bench.detector.answered(first!.seq, bench.now)
+  bench.detector.onAck(first!.seq, bench.now)
   bench.run(600)
   expect(bench.confirmed).not.toContain(first?.store)
 })
@@ -223,7 +223,7 @@ describe('D2: a local pause', () => {
     // Jump two seconds several times, which would normally expire the suspicion.
     for (let i = 0; i < 4; i++) {
       bench.now += 2000
-      bench.detector.beat(bench.now, 2000)
+      bench.detector.tick(bench.now, 2000)
     }
     expect(bench.failed).toEqual([])
     expect(bench.detector.health).toBe(lan.healthMax)
@@ -234,7 +234,7 @@ describe('D2: a local pause', () => {
   test('clears suspicions if it is long enough to be a suspend', () => {
     const bench = suspected()
     bench.now += 3000
-    bench.detector.beat(bench.now, 3000)
+    bench.detector.tick(bench.now, 3000)
     expect(bench.detector.isSuspect(storeId(3))).toBe(false)
     expect(bench.cleared).toEqual([storeId(3)])
     // The network recovers some time after the machine wakes, so no member responds at first.
@@ -278,7 +278,7 @@ test('a helper relays acks, sends nacks and limits concurrent indirect probes', 
   bench.detector.probeFor('n1', 72, storeId(4), 0)
   bench.detector.probeFor('n1', 73, storeId(5), 0)
   expect(bench.pings.map(({ store }) => store)).toEqual([storeId(3), storeId(4)])
-  bench.detector.answered(bench.pings[0]!.seq, 10)
+  bench.detector.onAck(bench.pings[0]!.seq, 10)
   expect(bench.relayed).toEqual([71])
   bench.run(450)
   expect(bench.nacks).toEqual([72])
@@ -297,7 +297,7 @@ test('indirect probes clear a suspect that only this node cannot reach', () => {
   for (let i = 0; i < 200 && bench.failed.length === 0 && bench.cleared.length === 0; i++) {
     bench.run(lan.beatMs)
     for (const { seq } of bench.through.splice(0))
-      if (questions++ % 2 === 1) bench.detector.answered(seq, bench.now)
+      if (questions++ % 2 === 1) bench.detector.onAck(seq, bench.now)
   }
   expect(questions).toBeGreaterThan(3)
   expect(bench.failed).toEqual([])

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
-import { Founder } from '../../../src/protocols/membership/founder.ts'
-import type { FoundingMessage } from '../../../src/protocols/membership/founding.ts'
+import { Bootstrapper } from '../../../src/protocols/membership/founder.ts'
+import type { BootstrapMessage } from '../../../src/protocols/membership/founding.ts'
 import type { Members } from '../../../src/protocols/membership/members.ts'
 import { Peers } from '../../../src/protocols/membership/peers.ts'
 import { MembershipDisk } from '../../../src/protocols/membership/persistence.ts'
@@ -11,7 +11,7 @@ import { recordOf, storeId } from '../../support/membership.ts'
 /** Creates the bootstrapper for one of three members. The test controls when its disk syncs. */
 function bench() {
   const sights = { mayFound: true }
-  const sent: FoundingMessage[] = []
+  const sent: BootstrapMessage[] = []
   const syncs: Array<() => void> = []
   let writes = 0
   const store = {
@@ -29,7 +29,7 @@ function bench() {
   for (const number of [2, 3]) {
     const peer = peers.connected(`n${number}`, undefined, 0)
     const record = recordOf(number)
-    peers.introduced(
+    peers.recordHello(
       peer,
       {
         type: 'hello',
@@ -49,14 +49,14 @@ function bench() {
     )
   }
   const decided: string[] = []
-  const founder = new Founder(
+  const founder = new Bootstrapper(
     {
       random: new SeededRandom('founder'),
       // The bootstrapper reads only the local member record.
       members: { own: recordOf(1) } as Members,
       peers,
       disk,
-      search: { mayFound: () => sights.mayFound },
+      search: { mayBootstrap: () => sights.mayFound },
       send: (_node, message) => sent.push(message),
     },
     { self: storeId(1), expect: 3, ranges: 16, replicas: 3, timings: TIMINGS.lan, seeded: true },
@@ -64,7 +64,7 @@ function bench() {
     undefined,
     0,
   )
-  for (const { hello } of peers.all) founder.met(hello as NonNullable<typeof hello>, 0)
+  for (const { hello } of peers.all) founder.onHello(hello as NonNullable<typeof hello>, 0)
   const turn = () => new Promise(resolve => setImmediate(resolve))
   const sync = async () => {
     await turn()
@@ -95,14 +95,14 @@ test('a promise and an acceptance are sent only after they are persisted (F1)', 
 test('a proposer persists its own promise before prepare, and its own acceptance before accept', async () => {
   const { founder, sent, decided, sync, turn } = bench()
   // All peers are connected. The proposer waits for the view to settle and then for its turn.
-  founder.beat(TIMINGS.lan.foundingSettleMs)
-  founder.beat(TIMINGS.lan.foundingSettleMs + 2 * TIMINGS.lan.helloMs)
+  founder.tick(TIMINGS.lan.foundingSettleMs)
+  founder.tick(TIMINGS.lan.foundingSettleMs + 2 * TIMINGS.lan.helloMs)
   await turn()
   expect(sent).toEqual([])
   await sync()
   const [prepare] = sent
   expect(prepare?.type).toBe('prepare')
-  const { ballot } = prepare as Extract<FoundingMessage, { type: 'prepare' }>
+  const { ballot } = prepare as Extract<BootstrapMessage, { type: 'prepare' }>
   founder.receive(storeId(2), { type: 'promise', ballot, accepted: undefined, seen: [] }, 0)
   await turn()
   expect(sent.some(({ type }) => type === 'accept')).toBe(false)
@@ -117,11 +117,11 @@ test('a member takes no part in Paxos until it is allowed to bootstrap (F5)', as
   const { founder, sights, sent, sync } = bench()
   sights.mayFound = false
   const ballot = { counter: 1, store: storeId(2) }
-  const prepare: FoundingMessage = { type: 'prepare', ballot, expect: 3, seen: [] }
+  const prepare: BootstrapMessage = { type: 'prepare', ballot, expect: 3, seen: [] }
   const founders = [recordOf(2), recordOf(3)]
   const value = { meshId: 'ab'.repeat(16), expect: 3, ranges: 16, replicas: 3, founders }
   for (let now = 0; now < 20_000; now += 500) {
-    founder.beat(now)
+    founder.tick(now)
     founder.receive(storeId(2), prepare, now)
     founder.receive(storeId(2), { type: 'accept', ballot, value, seen: [] }, now)
   }

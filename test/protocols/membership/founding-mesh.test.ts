@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { type MemberOfTest, MeshOfTest } from '../../support/membership-mesh.ts'
+import { type MemberFixture, MembershipFixture } from '../../support/membership-mesh.ts'
 
 /** Creates `count` fresh nodes that know each other's addresses. */
-function fresh(mesh: MeshOfTest, count: number, expect: number | undefined): MemberOfTest[] {
+function fresh(mesh: MembershipFixture, count: number, expect: number | undefined): MemberFixture[] {
   const members = Array.from({ length: count }, () => mesh.add())
   const addresses = members.map(({ host }) => host.address)
   for (const member of members) {
@@ -11,7 +11,7 @@ function fresh(mesh: MeshOfTest, count: number, expect: number | undefined): Mem
   return members
 }
 
-function foundedMeshes(mesh: MeshOfTest): Set<string> {
+function foundedMeshes(mesh: MembershipFixture): Set<string> {
   return new Set(mesh.members.flatMap(member => member.founded))
 }
 
@@ -22,7 +22,7 @@ function permutations<T>(items: readonly T[]): T[][] {
 
 test('three nodes bootstrap one mesh in any start order', async () => {
   for (const order of permutations([0, 1, 2])) {
-    const mesh = new MeshOfTest(`found ${order}`)
+    const mesh = new MembershipFixture(`found ${order}`)
     const members = fresh(mesh, 3, 3)
     for (const i of order) {
       members[i]!.start()
@@ -35,7 +35,7 @@ test('three nodes bootstrap one mesh in any start order', async () => {
 })
 
 test('two of three nodes bootstrap a mesh and admit the third later', async () => {
-  const mesh = new MeshOfTest('two of three')
+  const mesh = new MembershipFixture('two of three')
   const members = fresh(mesh, 3, 3)
   members[0]!.start()
   members[2]!.start()
@@ -47,7 +47,7 @@ test('two of three nodes bootstrap a mesh and admit the third later', async () =
 })
 
 test('one of three expected nodes never bootstraps alone', async () => {
-  const mesh = new MeshOfTest('one of three')
+  const mesh = new MembershipFixture('one of three')
   const members = fresh(mesh, 3, 3)
   members[0]!.start()
   await mesh.run(120_000)
@@ -61,7 +61,7 @@ test('four fresh nodes with expect 3 never bootstrap two meshes, for any start o
   let grown = 0
   for (const order of permutations([0, 1, 2, 3])) {
     for (const paceMs of [0, 300, 2000, 8000]) {
-      const mesh = new MeshOfTest(`four ${order} ${paceMs}`)
+      const mesh = new MembershipFixture(`four ${order} ${paceMs}`)
       const members = fresh(mesh, 4, 3)
       for (const i of order) {
         members[i]!.start()
@@ -84,7 +84,7 @@ test('four fresh nodes with expect 3 never bootstrap two meshes, for any start o
 
 test('three nodes bootstrap exactly one mesh despite partitions, loss and crashes', async () => {
   for (let seed = 0; seed < 150; seed++) {
-    const mesh = new MeshOfTest(`cut founding ${seed}`)
+    const mesh = new MembershipFixture(`cut founding ${seed}`)
     const members = fresh(mesh, 3, 3)
     const { hosts } = mesh.switch
     const random = mesh.random.fork('faults')
@@ -112,8 +112,8 @@ test('three nodes bootstrap exactly one mesh despite partitions, loss and crashe
 })
 
 test('nodes with different expect values reject each other', async () => {
-  const mesh = new MeshOfTest('expect differs')
-  const [a, b] = fresh(mesh, 2, 2) as [MemberOfTest, MemberOfTest]
+  const mesh = new MembershipFixture('expect differs')
+  const [a, b] = fresh(mesh, 2, 2) as [MemberFixture, MemberFixture]
   b.options = { ...b.options, expect: 3 }
   a.start()
   b.start()
@@ -123,8 +123,8 @@ test('nodes with different expect values reject each other', async () => {
 })
 
 test('a bootstrapped member stays in its mesh when restarted without expect', async () => {
-  const mesh = new MeshOfTest('bound')
-  const [a, b] = fresh(mesh, 2, 3) as [MemberOfTest, MemberOfTest]
+  const mesh = new MembershipFixture('bound')
+  const [a, b] = fresh(mesh, 2, 3) as [MemberFixture, MemberFixture]
   a.start()
   b.start()
   await mesh.until(() => mesh.agreed(), 20_000)
@@ -143,7 +143,7 @@ test('a bootstrapped member stays in its mesh when restarted without expect', as
 /**
  * Bootstraps a mesh of three, and creates `count` unstarted newcomers with `expect: 3` that are partitioned from it.
  */
-async function newcomers(mesh: MeshOfTest, count: number) {
+async function newcomers(mesh: MembershipFixture, count: number) {
   const old = fresh(mesh, 3, 3)
   for (const member of old) member.start()
   await mesh.until(() => mesh.agreed(), 20_000)
@@ -152,7 +152,7 @@ async function newcomers(mesh: MeshOfTest, count: number) {
   for (const member of late) {
     member.options = { expect: 3, join: addresses.filter(address => address !== member.host.address) }
   }
-  const hosts = (members: readonly MemberOfTest[]) => members.map(({ host }) => host)
+  const hosts = (members: readonly MemberFixture[]) => members.map(({ host }) => host)
   return { old, late, cut: mesh.switch.partition(hosts(old), hosts(late)) }
 }
 
@@ -162,7 +162,7 @@ test('newcomers that meet before reaching the existing mesh do not bootstrap ano
     [3, 12_000],
     [10, 3000],
   ] as const) {
-    const mesh = new MeshOfTest(`newcomers ${count} ${cutMs}`)
+    const mesh = new MembershipFixture(`newcomers ${count} ${cutMs}`)
     const { late, cut } = await newcomers(mesh, count)
     for (const member of late) {
       member.start()
@@ -178,7 +178,7 @@ test('newcomers that meet before reaching the existing mesh do not bootstrap ano
 })
 
 test('an unresponsive machine delays bootstrap but does not block it', async () => {
-  const mesh = new MeshOfTest('never answers')
+  const mesh = new MembershipFixture('never answers')
   const members = fresh(mesh, 3, 3)
   const hosts = members.map(({ host }) => host)
   mesh.switch.partition([hosts[2]!], hosts.slice(0, 2))

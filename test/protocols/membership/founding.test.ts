@@ -6,14 +6,14 @@
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import {
+  type BootstrapDecision,
+  type BootstrapEffect,
+  type BootstrapMessage,
+  BootstrapPaxos,
+  type BootstrapState,
   compareBallots,
-  Founding,
-  type FoundingEffect,
-  type FoundingMessage,
-  type FoundingState,
-  type FoundingValue,
 } from '../../../src/protocols/membership/founding.ts'
-import { foundingQuorum } from '../../../src/protocols/membership/timings.ts'
+import { bootstrapQuorum } from '../../../src/protocols/membership/timings.ts'
 import { recordOf, storeId } from '../../support/membership.ts'
 
 type Bug = 'none' | 'forgets promises' | 'forgets acceptances' | 'own value always' | 'counts wiped stores'
@@ -21,15 +21,15 @@ type Bug = 'none' | 'forgets promises' | 'forgets acceptances' | 'own value alwa
 interface Flight {
   readonly from: number
   readonly to: number
-  readonly message: FoundingMessage
+  readonly message: BootstrapMessage
 }
 
 class Explorer {
   readonly random: SeededRandom
   readonly count: number
   readonly bug: Bug
-  readonly machines: Founding[] = []
-  readonly disks: Array<FoundingState | undefined> = []
+  readonly machines: BootstrapPaxos[] = []
+  readonly disks: Array<BootstrapState | undefined> = []
   ids: number[]
   flights: Flight[] = []
   readonly decided = new Map<string, number>()
@@ -56,8 +56,8 @@ class Explorer {
     this.proposals++
     const machine = this.machines[i]!
     const meshId = String(this.proposals).padStart(32, '0')
-    const founders = Array.from({ length: foundingQuorum(this.count) }, (_, k) => recordOf(k))
-    const value: FoundingValue = { meshId, expect: this.count, ranges: 16, replicas: 3, founders }
+    const founders = Array.from({ length: bootstrapQuorum(this.count) }, (_, k) => recordOf(k))
+    const value: BootstrapDecision = { meshId, expect: this.count, ranges: 16, replicas: 3, founders }
     this.act(i, machine.propose(value))
   }
 
@@ -76,7 +76,7 @@ class Explorer {
   }
 
   /** A crash may come before the sync, or after it and before some of the sends. */
-  act(i: number, effects: readonly FoundingEffect[]): void {
+  act(i: number, effects: readonly BootstrapEffect[]): void {
     const crash = this.random.float() < 0.06
     const synced = !crash || this.random.float() < 0.5
     if (effects.some(({ type }) => type === 'persist') && synced) this.disks[i] = this.kept(i)
@@ -95,7 +95,7 @@ class Explorer {
     if (crash) this.restart(i)
   }
 
-  kept(i: number): FoundingState {
+  kept(i: number): BootstrapState {
     const { state } = this.machines[i]!
     if (this.bug === 'forgets promises') return { ...state, promised: state.accepted?.ballot }
     if (this.bug === 'forgets acceptances') return { ...state, accepted: undefined }
@@ -105,7 +105,7 @@ class Explorer {
   restart(i: number): void {
     // A wiped member reuses its old ID, which violates F2.
     if (this.bug === 'counts wiped stores' && this.random.float() < 0.5) this.disks[i] = undefined
-    this.machines[i] = new Founding(storeId(i), this.count, this.disks[i])
+    this.machines[i] = new BootstrapPaxos(storeId(i), this.count, this.disks[i])
   }
 
   indexOf(store: string): number {
@@ -150,24 +150,24 @@ for (const bug of [
 }
 
 test('a member that sees too many fresh members stops participating, even after a restart', () => {
-  const machine = new Founding(storeId(1), 2)
+  const machine = new BootstrapPaxos(storeId(1), 2)
   machine.receive(storeId(2), {
     type: 'prepare',
     ballot: { counter: 1, store: storeId(2) },
     expect: 2,
     seen: [],
   })
-  expect(machine.bound).toBe(true)
-  const late: FoundingMessage = {
+  expect(machine.hasPromised).toBe(true)
+  const late: BootstrapMessage = {
     type: 'prepare',
     ballot: { counter: 2, store: storeId(3) },
     expect: 2,
     seen: [],
   }
   expect(machine.receive(storeId(3), late)).toEqual([{ type: 'persist' }])
-  expect(machine.overfull).toBe(true)
-  const restarted = new Founding(storeId(1), 2, machine.state)
-  const again: FoundingMessage = {
+  expect(machine.hasTooManyParticipants).toBe(true)
+  const restarted = new BootstrapPaxos(storeId(1), 2, machine.state)
+  const again: BootstrapMessage = {
     type: 'prepare',
     ballot: { counter: 3, store: storeId(2) },
     expect: 2,
@@ -178,19 +178,19 @@ test('a member that sees too many fresh members stops participating, even after 
 })
 
 test('a message propagates the fresh members that its sender has seen', () => {
-  const machine = new Founding(storeId(1), 2)
+  const machine = new BootstrapPaxos(storeId(1), 2)
   const seen = [storeId(2), storeId(3)]
   machine.receive(storeId(2), { type: 'prepare', ballot: { counter: 1, store: storeId(2) }, expect: 2, seen })
-  expect(machine.overfull).toBe(true)
-  expect(machine.bound).toBe(false)
+  expect(machine.hasTooManyParticipants).toBe(true)
+  expect(machine.hasPromised).toBe(false)
 })
 
 test("a prepare with a different expect or another member's ballot is ignored", () => {
-  const machine = new Founding(storeId(1), 3)
+  const machine = new BootstrapPaxos(storeId(1), 3)
   const ballot = { counter: 1, store: storeId(2) }
   expect(machine.receive(storeId(2), { type: 'prepare', ballot, expect: 2, seen: [] })).toEqual([])
   expect(machine.receive(storeId(3), { type: 'prepare', ballot, expect: 3, seen: [] })).toEqual([])
-  expect(machine.bound).toBe(false)
+  expect(machine.hasPromised).toBe(false)
 })
 
 test('ballots are ordered by counter and then by member ID', () => {

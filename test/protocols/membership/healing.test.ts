@@ -1,13 +1,13 @@
 /** After random faults, the mesh must converge to one view, and removed members must stay removed. */
 
 import { expect, test } from 'vitest'
-import { MeshOfTest } from '../../support/membership-mesh.ts'
+import { MembershipFixture } from '../../support/membership-mesh.ts'
 
 const SEEDS = 20
 
 test('views converge within a minute after random faults end', async () => {
   for (let seed = 0; seed < SEEDS; seed++) {
-    const mesh = new MeshOfTest(`healing ${seed}`)
+    const mesh = new MembershipFixture(`healing ${seed}`)
     const members = await mesh.mesh(3 + (seed % 4))
     const { meshId } = members[0]!.it
     const random = mesh.random.fork('faults')
@@ -60,6 +60,6 @@ test('views converge within a minute after random faults end', async () => {
 })
 
 /** Whether the member ID no longer exists on any disk. */
-function isPast(mesh: MeshOfTest, store: string): boolean {
+function isPast(mesh: MembershipFixture, store: string): boolean {
   return !mesh.members.some(member => member.store === store)
 }

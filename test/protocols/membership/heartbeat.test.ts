@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import { Heartbeat } from '../../../src/protocols/membership/timings.ts'
+import { Ticker } from '../../../src/protocols/membership/timings.ts'
 
 const BEAT_MS = 50
 
@@ -9,10 +9,10 @@ function started() {
   const clock = new VirtualClock()
   const host = { isBusy: true, nextAt: 1000 }
   const beats: [number, number][] = []
-  const heartbeat = new Heartbeat(clock, BEAT_MS, {
+  const heartbeat = new Ticker(clock, BEAT_MS, {
     isBusy: () => host.isBusy,
     nextAt: () => host.nextAt,
-    beat: (now, lateMs) => beats.push([now, lateMs]),
+    tick: (now, lateMs) => beats.push([now, lateMs]),
   })
   heartbeat.start()
   return { clock, host, beats, heartbeat }
@@ -34,14 +34,14 @@ describe('Heartbeat', () => {
     const { clock, host, beats, heartbeat } = started()
     await clock.advanceTo(10)
     host.isBusy = false
-    heartbeat.retime()
+    heartbeat.reschedule()
     await clock.advanceTo(500)
     expect(beats).toEqual([])
     host.isBusy = true
-    heartbeat.retime()
+    heartbeat.reschedule()
     // A call meanwhile does not delay the beat.
     await clock.advanceTo(540)
-    heartbeat.retime()
+    heartbeat.reschedule()
     await clock.advanceTo(551)
     expect(beats).toEqual([[551, 1]])
   })
@@ -52,7 +52,7 @@ describe('Heartbeat', () => {
     const monotonic = clock.monotonic.bind(clock)
     clock.monotonic = () => monotonic() + 5000
     host.isBusy = false
-    heartbeat.retime()
+    heartbeat.reschedule()
     await clock.advanceTo(60)
     expect(beats).toEqual([[5051, 5001]])
   })

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import { DEFAULT_MEMBERSHIP_OPTIONS } from '../../../src/protocols/membership/options.ts'
-import { MeshOfTest } from '../../support/membership-mesh.ts'
+import { MembershipFixture } from '../../support/membership-mesh.ts'
 
 for (const count of [1, 2, 3, 10]) {
   test(`${count} nodes join and have one view`, async () => {
-    const mesh = new MeshOfTest(count)
+    const mesh = new MembershipFixture(count)
     const members = await mesh.mesh(count)
     const [first] = members
     expect(first?.it.view.stores).toHaveLength(count)
@@ -17,7 +17,7 @@ for (const count of [1, 2, 3, 10]) {
 }
 
 test("a new member's first view contains the whole roster", async () => {
-  const mesh = new MeshOfTest('first view')
+  const mesh = new MembershipFixture('first view')
   const members = await mesh.mesh(5)
   const late = mesh.add({ join: members.map(({ host }) => host.address) })
   late.start()
@@ -27,7 +27,7 @@ test("a new member's first view contains the whole roster", async () => {
 })
 
 test('the first view is complete despite a chunked roster, frame loss and concurrent joins', async () => {
-  const mesh = new MeshOfTest('many frames')
+  const mesh = new MembershipFixture('many frames')
   // Each chunk fits two or three members.
   const limits = { ...DEFAULT_MEMBERSHIP_OPTIONS.limits, chunkBytes: 200 }
   const members = [...(await mesh.mesh(9, { limits }))]

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { DEFAULT_MEMBERSHIP_OPTIONS } from '../../../src/protocols/membership/options.ts'
-import { MemberOfTest, MeshOfTest } from '../../support/membership-mesh.ts'
+import { MemberFixture, MembershipFixture } from '../../support/membership-mesh.ts'
 
 test('a restart increments the boot number in every view', async () => {
-  const mesh = new MeshOfTest('restart')
+  const mesh = new MembershipFixture('restart')
   const members = await mesh.mesh(5)
-  const last = members[4] as MemberOfTest
+  const last = members[4] as MemberFixture
   const { store } = last
   last.crash()
   await mesh.until(() => members[0]?.sees(last) === 'away', 3000)
@@ -19,9 +19,9 @@ test('a restart increments the boot number in every view', async () => {
 })
 
 test('an unnoticed restart is detected from the hello', async () => {
-  const mesh = new MeshOfTest('quick restart')
+  const mesh = new MembershipFixture('quick restart')
   const members = await mesh.mesh(3)
-  const last = members[2] as MemberOfTest
+  const last = members[2] as MemberFixture
   last.crash()
   last.start()
   await mesh.until(() => mesh.agreed(), 5000)
@@ -31,7 +31,7 @@ test('an unnoticed restart is detected from the hello', async () => {
 })
 
 test('the roster and mesh ID survive a power failure of all members', async () => {
-  const mesh = new MeshOfTest('all dark')
+  const mesh = new MembershipFixture('all dark')
   const members = await mesh.mesh(4)
   const { meshId } = members[0]!.it
   for (const member of members) member.crash(true)
@@ -48,9 +48,9 @@ test('the roster and mesh ID survive a power failure of all members', async () =
 })
 
 test('a wiped node rejoins as a new member, and the old member stays until it is forgotten', async () => {
-  const mesh = new MeshOfTest('wiped')
+  const mesh = new MembershipFixture('wiped')
   const members = await mesh.mesh(3)
-  const [first, , last] = members as [MemberOfTest, MemberOfTest, MemberOfTest]
+  const [first, , last] = members as [MemberFixture, MemberFixture, MemberFixture]
   const old = last.store
   last.crash()
   last.wipe()
@@ -66,11 +66,11 @@ test('a wiped node rejoins as a new member, and the old member stays until it is
 })
 
 test('when a node rejoins as a new member, its old member is soon marked gone everywhere', async () => {
-  const mesh = new MeshOfTest('succeeded')
+  const mesh = new MembershipFixture('succeeded')
   const members = await mesh.mesh(3)
-  const [first, second, last] = members as [MemberOfTest, MemberOfTest, MemberOfTest]
+  const [first, second, last] = members as [MemberFixture, MemberFixture, MemberFixture]
   const old = last.store
-  const oldAt = (member: MemberOfTest) => member.it.view.stores.find(({ store }) => store === old)?.state
+  const oldAt = (member: MemberFixture) => member.it.view.stores.find(({ store }) => store === old)?.state
   last.crash()
   await mesh.until(() => first.sees(last) === 'away', 3000)
   // Without a successor, the member stays `away`.
@@ -89,9 +89,9 @@ test('when a node rejoins as a new member, its old member is soon marked gone ev
 })
 
 test('a renewed store does not announce an unseen boot of its predecessor as live', async () => {
-  const mesh = new MeshOfTest('renewed')
+  const mesh = new MembershipFixture('renewed')
   const members = await mesh.mesh(3)
-  const [first, second, last] = members as [MemberOfTest, MemberOfTest, MemberOfTest]
+  const [first, second, last] = members as [MemberFixture, MemberFixture, MemberFixture]
   const old = last.store
   last.crash()
   await mesh.run(3000)
@@ -110,10 +110,10 @@ test('a renewed store does not announce an unseen boot of its predecessor as liv
 })
 
 test('when two processes share a node identity, the survivor ends up live', async () => {
-  const mesh = new MeshOfTest('twins')
+  const mesh = new MembershipFixture('twins')
   const members = await mesh.mesh(4)
-  const [first, , , twin] = members as [MemberOfTest, MemberOfTest, MemberOfTest, MemberOfTest]
-  const other = new MemberOfTest(mesh, twin.name, { join: [first.host.address] }, 'elsewhere')
+  const [first, , , twin] = members as [MemberFixture, MemberFixture, MemberFixture, MemberFixture]
+  const other = new MemberFixture(mesh, twin.name, { join: [first.host.address] }, 'elsewhere')
   const rest = members.filter(member => member !== twin)
   const heal = mesh.switch.partition(
     [twin.host],
@@ -135,9 +135,9 @@ test.each([
   ['one observer starts again', 1],
   ['all observers start again', 2],
 ])('an away member becomes gone even if %s and resets the timer', async (_, restarts) => {
-  const mesh = new MeshOfTest('away and gone')
+  const mesh = new MembershipFixture('away and gone')
   const members = await mesh.mesh(3)
-  const [first, second, last] = members as [MemberOfTest, MemberOfTest, MemberOfTest]
+  const [first, second, last] = members as [MemberFixture, MemberFixture, MemberFixture]
   last.crash()
   await mesh.until(() => [first, second].every(member => member.sees(last) === 'away'), 3000)
   await mesh.run(30_000)
@@ -152,9 +152,9 @@ test.each([
 })
 
 test('a member that does not return after a full power failure becomes gone', async () => {
-  const mesh = new MeshOfTest('one stays dark')
+  const mesh = new MembershipFixture('one stays dark')
   const members = await mesh.mesh(3)
-  const [first, second, last] = members as [MemberOfTest, MemberOfTest, MemberOfTest]
+  const [first, second, last] = members as [MemberFixture, MemberFixture, MemberFixture]
   for (const member of members) member.crash(true)
   first.start()
   second.start()
@@ -163,9 +163,9 @@ test('a member that does not return after a full power failure becomes gone', as
 })
 
 test('a restored disk image is detected by its boot number', async () => {
-  const mesh = new MeshOfTest('image')
+  const mesh = new MembershipFixture('image')
   const members = await mesh.mesh(3)
-  const last = members[2] as MemberOfTest
+  const last = members[2] as MemberFixture
   last.crash()
   const image = last.image()
   last.start()
@@ -180,9 +180,9 @@ test('a restored disk image is detected by its boot number', async () => {
 })
 
 test('a restored disk image is detected by its start history, even after isolated restarts', async () => {
-  const mesh = new MeshOfTest('image unseen')
+  const mesh = new MembershipFixture('image unseen')
   const members = await mesh.mesh(3)
-  const last = members[2] as MemberOfTest
+  const last = members[2] as MemberFixture
   last.crash()
   const image = last.image()
   last.start()
@@ -203,9 +203,9 @@ test('a restored disk image is detected by its start history, even after isolate
 })
 
 test('a truncated journal is detected even after the member has written more', async () => {
-  const mesh = new MeshOfTest('journal')
+  const mesh = new MembershipFixture('journal')
   const members = await mesh.mesh(3)
-  const last = members[2] as MemberOfTest
+  const last = members[2] as MemberFixture
   last.journal = 100
   await mesh.run(20_000)
   last.crash()
@@ -220,9 +220,9 @@ test('a truncated journal is detected even after the member has written more', a
 })
 
 test('rollback detection survives a restart of the observers', async () => {
-  const mesh = new MeshOfTest('memory')
+  const mesh = new MembershipFixture('memory')
   const members = await mesh.mesh(3)
-  const [a, b, last] = members as [MemberOfTest, MemberOfTest, MemberOfTest]
+  const [a, b, last] = members as [MemberFixture, MemberFixture, MemberFixture]
   last.journal = 100
   await mesh.run(20_000)
   for (const member of members) member.crash(true)
@@ -234,9 +234,15 @@ test('rollback detection survives a restart of the observers', async () => {
 })
 
 test('a member that leaves stays out of every view after merges and restarts', async () => {
-  const mesh = new MeshOfTest('leave')
+  const mesh = new MembershipFixture('leave')
   const members = await mesh.mesh(5)
-  const [a, b, c, d, last] = members as [MemberOfTest, MemberOfTest, MemberOfTest, MemberOfTest, MemberOfTest]
+  const [a, b, c, d, last] = members as [
+    MemberFixture,
+    MemberFixture,
+    MemberFixture,
+    MemberFixture,
+    MemberFixture,
+  ]
   // d is partitioned meanwhile, so its roster still has the departed member.
   const heal = mesh.switch.partition(
     [d.host],
@@ -264,9 +270,9 @@ test('a member that leaves stays out of every view after merges and restarts', a
 })
 
 test('a member that was forgotten during a partition learns of its removal afterwards', async () => {
-  const mesh = new MeshOfTest('forgotten')
+  const mesh = new MembershipFixture('forgotten')
   const members = await mesh.mesh(4)
-  const [a, , , last] = members as [MemberOfTest, MemberOfTest, MemberOfTest, MemberOfTest]
+  const [a, , , last] = members as [MemberFixture, MemberFixture, MemberFixture, MemberFixture]
   const heal = mesh.switch.partition(
     [last.host],
     members.slice(0, 3).map(({ host }) => host),
@@ -284,7 +290,7 @@ test('a member that was forgotten during a partition learns of its removal after
 })
 
 test('two meshes never merge', async () => {
-  const mesh = new MeshOfTest('two meshes')
+  const mesh = new MembershipFixture('two meshes')
   const a = mesh.add()
   const b = mesh.add()
   a.start()
@@ -303,7 +309,7 @@ test('two meshes never merge', async () => {
 })
 
 test('a member has no write quorum until it is admitted', async () => {
-  const mesh = new MeshOfTest('not let in')
+  const mesh = new MembershipFixture('not let in')
   let open = false
   const a = mesh.add({ mayAdmit: () => open })
   const b = mesh.add({ join: [a.host.address] })
@@ -318,7 +324,7 @@ test('a member has no write quorum until it is admitted', async () => {
 
 test('a join completes after both nodes crash during admission', async () => {
   for (let at = 0; at < 60; at += 3) {
-    const mesh = new MeshOfTest(`welcome ${at}`)
+    const mesh = new MembershipFixture(`welcome ${at}`)
     const a = mesh.add()
     a.start()
     await mesh.run(1000)
@@ -336,16 +342,16 @@ test('a join completes after both nodes crash during admission', async () => {
 })
 
 test('all joining nodes are admitted even if they exceed the pending limit', async () => {
-  const mesh = new MeshOfTest('strangers')
+  const mesh = new MembershipFixture('strangers')
   const { limits } = DEFAULT_MEMBERSHIP_OPTIONS
   await mesh.mesh(12, { limits: { ...limits, strangersMax: 2 } })
   expect(mesh.agreed()).toBe(true)
 })
 
 test('a departed member learns of its removal from its own disk', async () => {
-  const mesh = new MeshOfTest('left alone')
+  const mesh = new MembershipFixture('left alone')
   const members = await mesh.mesh(3)
-  const last = members[2] as MemberOfTest
+  const last = members[2] as MemberFixture
   await mesh.carryOut(last.it.leave())
   for (const member of members) member.crash()
   last.start()
@@ -355,9 +361,9 @@ test('a departed member learns of its removal from its own disk', async () => {
 })
 
 test('a removal marker survives restarts, so a stale roster cannot restore the member', async () => {
-  const mesh = new MeshOfTest('mark kept')
+  const mesh = new MembershipFixture('mark kept')
   const members = await mesh.mesh(4)
-  const [a, b, stale, dead] = members as [MemberOfTest, MemberOfTest, MemberOfTest, MemberOfTest]
+  const [a, b, stale, dead] = members as [MemberFixture, MemberFixture, MemberFixture, MemberFixture]
   dead.crash()
   await mesh.until(() => [a, b, stale].every(member => member.sees(dead) === 'away'), 3000)
   stale.crash()

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import { MeshOfTest } from '../../support/membership-mesh.ts'
+import { MembershipFixture } from '../../support/membership-mesh.ts'
 
 /** A host at which no process listens. */
 const NOBODY = 'nobody:7400'
 
 test('a node bootstraps alone only after foundsAlone has been true for a while', async () => {
-  const mesh = new MeshOfTest('lone')
+  const mesh = new MembershipFixture('lone')
   const lone = mesh.add({ join: [NOBODY], foundsAlone: () => true })
   const other = mesh.add({ join: [lone.host.address], foundsAlone: () => false })
   other.start()
@@ -19,7 +19,7 @@ test('a node bootstraps alone only after foundsAlone has been true for a while',
 })
 
 test('the wait restarts whenever foundsAlone becomes true again', async () => {
-  const mesh = new MeshOfTest('since')
+  const mesh = new MembershipFixture('since')
   let stands = false
   const lone = mesh.add({ join: [NOBODY], foundsAlone: () => stands })
   lone.start()
@@ -37,7 +37,7 @@ test('the wait restarts whenever foundsAlone becomes true again', async () => {
 
 test('a node that waits to bootstrap alone joins a mesh that contacts it', async () => {
   for (const afterMs of [0, 1000, 2500]) {
-    const mesh = new MeshOfTest(`found after ${afterMs}`)
+    const mesh = new MembershipFixture(`found after ${afterMs}`)
     const [member] = await mesh.mesh(2)
     const lone = mesh.add({ join: [NOBODY], foundsAlone: () => true })
     lone.start()
@@ -49,7 +49,7 @@ test('a node that waits to bootstrap alone joins a mesh that contacts it', async
 })
 
 test('a node that has seen a mesh does not bootstrap another when that mesh disappears', async () => {
-  const mesh = new MeshOfTest('seen')
+  const mesh = new MembershipFixture('seen')
   let stands = false
   const first = mesh.add({ mayAdmit: () => false })
   const late = mesh.add({ join: [first.host.address], foundsAlone: () => stands })
@@ -67,18 +67,18 @@ test('a node that has seen a mesh does not bootstrap another when that mesh disa
 })
 
 test('with expect, a node bootstraps alone only if it has met no other node', async () => {
-  const mesh = new MeshOfTest('expect')
+  const mesh = new MembershipFixture('expect')
   const members = [0, 1].map(() => mesh.add())
   const [first, second] = members.map(({ host }) => host.address) as [string, string]
   for (const member of members) member.options = { join: [first, second], expect: 3, foundsAlone: () => true }
   for (const member of members) member.start()
   await mesh.until(() => mesh.agreed(), 30_000)
   expect(new Set(members.flatMap(({ founded }) => founded)).size).toBe(1)
-  const alone = new MeshOfTest('expect, alone')
+  const alone = new MembershipFixture('expect, alone')
   const one = alone.add({ join: [NOBODY], expect: 3, foundsAlone: () => true })
   one.start()
   await alone.until(() => one.founded.length === 1, 10_000)
-  const few = new MeshOfTest('expect, too few')
+  const few = new MembershipFixture('expect, too few')
   const three = few.add({ join: [NOBODY], expect: 5, foundsAlone: () => true })
   const four = few.add({ join: [three.host.address], expect: 5, foundsAlone: () => false })
   four.start()

@@ -2,8 +2,12 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { CorruptBytes } from '../../../src/lib/bytes.ts'
-import type { FoundingValue } from '../../../src/protocols/membership/founding.ts'
-import { ADDRESSES_MAX, encodeNews, type News } from '../../../src/protocols/membership/member-codec.ts'
+import type { BootstrapDecision } from '../../../src/protocols/membership/founding.ts'
+import {
+  ADDRESSES_MAX,
+  encodeGossipUpdate,
+  type GossipUpdate,
+} from '../../../src/protocols/membership/member-codec.ts'
 import {
   decodeMessage,
   EXPECT_MAX,
@@ -12,7 +16,7 @@ import {
   type MemberHello,
   type MembershipMessage,
   type OutgoingMessage,
-  REFUSALS,
+  REJECTION_CODES,
 } from '../../../src/protocols/membership/messages.ts'
 import { stateChunks } from '../../../src/protocols/membership/state-transfer.ts'
 import { MEMBER_STATES } from '../../../src/protocols/membership/view.ts'
@@ -36,7 +40,7 @@ const anyRecord = fc.record({
   state: fc.constantFrom(...MEMBER_STATES),
 })
 const ballot = fc.record({ counter, store: anyStore })
-const founding: fc.Arbitrary<FoundingValue> = fc.record({
+const founding: fc.Arbitrary<BootstrapDecision> = fc.record({
   meshId: fc.constant(MESH),
   expect: fc.nat(EXPECT_MAX),
   ranges: fc.integer({ min: 1, max: 65_536 }),
@@ -45,8 +49,8 @@ const founding: fc.Arbitrary<FoundingValue> = fc.record({
 })
 const seen = fc.array(anyStore, { maxLength: EXPECT_MAX })
 const hex8 = counter.map(startIdOf)
-const anyNews: fc.Arbitrary<News> = fc.oneof(
-  anyRecord.map((record): News => ({ kind: 'record', record })),
+const anyNews: fc.Arbitrary<GossipUpdate> = fc.oneof(
+  anyRecord.map((record): GossipUpdate => ({ kind: 'record', record })),
   fc.record({
     kind: fc.constant('state' as const),
     store: anyStore,
@@ -86,7 +90,7 @@ const anyMessage: fc.Arbitrary<MembershipMessage> = fc.oneof(
   }),
   fc.record({
     type: type('refuse'),
-    code: fc.constantFrom(...REFUSALS),
+    code: fc.constantFrom(...REJECTION_CODES),
     store: anyStore,
     startId: hex8,
     line: fc.string({ unit: 'binary-ascii', maxLength: 255 }),
@@ -124,7 +128,7 @@ const anyMessage: fc.Arbitrary<MembershipMessage> = fc.oneof(
 
 function outgoing(message: MembershipMessage): OutgoingMessage {
   if (!('news' in message)) return message
-  return { ...message, news: message.news.map(encodeNews) } as OutgoingMessage
+  return { ...message, news: message.news.map(encodeGossipUpdate) } as OutgoingMessage
 }
 
 test('membership messages round-trip', () => {
@@ -192,7 +196,7 @@ test('the largest hello, promise and welcome each fit in a frame', () => {
       boot: 2 ** 40,
       incarnation: 2 ** 40,
     })
-  const value: FoundingValue = {
+  const value: BootstrapDecision = {
     meshId: MESH,
     expect: EXPECT_MAX,
     ranges: 65_536,

@@ -8,7 +8,7 @@ import { LocalHealth, ProbeOrder, sample } from '../../../src/protocols/membersh
 import { GossipQueue } from '../../../src/protocols/membership/gossip-queue.ts'
 import {
   checkRollback,
-  type StoreMemory,
+  type StartHistory,
   withSequence,
 } from '../../../src/protocols/membership/rollback-check.ts'
 import { Suspicion } from '../../../src/protocols/membership/suspicion.ts'
@@ -27,7 +27,7 @@ const [A, B, C, D, E] = [1, 2, 3, 4, 5].map(storeId) as [
 describe('local health', () => {
   test('score rises with failures and falls with acks, between 0 and its maximum', () => {
     const health = new LocalHealth(8)
-    health.answered()
+    health.onAck()
     expect(health.score).toBe(0)
     health.probeFailed(0, 0)
     expect(health.score).toBe(1)
@@ -41,7 +41,7 @@ describe('local health', () => {
     expect(health.score).toBe(6)
     health.late(100)
     expect(health.score).toBe(8)
-    for (let i = 0; i < 9; i++) health.answered()
+    for (let i = 0; i < 9; i++) health.onAck()
     expect(health.score).toBe(0)
   })
 })
@@ -176,54 +176,54 @@ describe('evidence of a crash', () => {
 
   test('is a reset followed by a refused redial within the time window', () => {
     const it = evidence()
-    expect(it.refused(B, 1, 0)).toBe(false)
-    it.reset(B, 1, 100)
-    expect(it.waits(B, 200)).toBe(true)
-    expect(it.refused(B, 1, 300)).toBe(true)
-    expect(it.refused(B, 1, 400)).toBe(false)
+    expect(it.recordRefusedDial(B, 1, 0)).toBe(false)
+    it.recordReset(B, 1, 100)
+    expect(it.awaitsRedial(B, 200)).toBe(true)
+    expect(it.recordRefusedDial(B, 1, 300)).toBe(true)
+    expect(it.recordRefusedDial(B, 1, 400)).toBe(false)
     expect(it.witnesses(B, 1, 400)).toBe(1)
     it.vote(B, 1, C, 500)
     expect(it.witnesses(B, 1, 500)).toBe(2)
     expect(it.witnesses(B, 2, 500)).toBe(0)
     expect(it.witnesses(B, 1, 5400)).toBe(1)
     const late = evidence()
-    late.reset(B, 1, 0)
-    expect(late.refused(B, 1, 5001)).toBe(false)
+    late.recordReset(B, 1, 0)
+    expect(late.recordRefusedDial(B, 1, 5001)).toBe(false)
   })
 
   test("is also a refused dial plus another member's report, in either order", () => {
     const it = evidence()
     expect(it.vote(B, 1, C, 0)).toBe(false)
-    expect(it.refused(B, 1, 100)).toBe(true)
+    expect(it.recordRefusedDial(B, 1, 100)).toBe(true)
     const other = evidence()
-    expect(other.refused(B, 1, 0)).toBe(false)
+    expect(other.recordRefusedDial(B, 1, 0)).toBe(false)
     expect(other.vote(B, 1, C, 100)).toBe(true)
     expect(other.witnesses(B, 1, 100)).toBe(2)
   })
 
   test('is cleared by a message from the member, and ignores earlier boots', () => {
     const it = evidence()
-    it.reset(B, 1, 0)
-    it.heard(B)
-    expect(it.refused(B, 1, 100)).toBe(false)
-    it.reset(B, 2, 200)
+    it.recordReset(B, 1, 0)
+    it.markAlive(B)
+    expect(it.recordRefusedDial(B, 1, 100)).toBe(false)
+    it.recordReset(B, 2, 200)
     expect(it.vote(B, 1, C, 200)).toBe(false)
     expect(it.witnesses(B, 2, 200)).toBe(0)
-    expect(it.refused(B, 1, 300)).toBe(false)
+    expect(it.recordRefusedDial(B, 1, 300)).toBe(false)
   })
 
   test('is pruned once it is stale', () => {
     const it = evidence()
-    it.reset(D, 1, 0)
+    it.recordReset(D, 1, 0)
     it.vote(E, 1, C, 4000)
     it.prune(6000)
-    expect(it.waits(D, 100)).toBe(false)
+    expect(it.awaitsRedial(D, 100)).toBe(false)
     expect(it.witnesses(E, 1, 6000)).toBe(1)
   })
 })
 
 describe('rollback detection', () => {
-  const memory: StoreMemory = { boot: 5, startId: startIdOf(5), journalSeq: 100 }
+  const memory: StartHistory = { boot: 5, startId: startIdOf(5), journalSeq: 100 }
   const claim = (boot: number, start: number, startSeq: number, journalSeq = startSeq) => ({
     boot,
     startId: startIdOf(start),
@@ -252,7 +252,7 @@ describe('rollback detection', () => {
     const anyClaim = fc.record({ boot: fc.integer({ min: 1, max: 4 }), startSeq: fc.nat(5), more: fc.nat(3) })
     fc.assert(
       fc.property(fc.array(anyClaim, { maxLength: 8 }), claims => {
-        let kept: StoreMemory | undefined
+        let kept: StartHistory | undefined
         for (const { boot, startSeq, more } of claims) {
           const verdict = checkRollback(kept, { ...claim(boot, boot, startSeq, startSeq + more), starts: [] })
           if (!verdict.ok) continue

@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from 'vitest'
 import type { MemberHello } from '../../../src/protocols/membership/messages.ts'
-import { type DialWish, Peers } from '../../../src/protocols/membership/peers.ts'
+import { type DialTargets, Peers } from '../../../src/protocols/membership/peers.ts'
 import { recordOf } from '../../support/membership.ts'
 
 const FALLBACK_MS = 3000
@@ -14,12 +14,12 @@ function bed(self: string) {
     connect: address => dialled.add(address),
     forget: address => dialled.delete(address),
   })
-  const wish: DialWish = {
+  const wish: DialTargets = {
     seeds: [],
     own: [],
     members: [recordOf(2)],
     fallbackMs: FALLBACK_MS,
-    crashWaits: () => false,
+    awaitsRedial: () => false,
   }
   const isDialled = (now: number): boolean => {
     peers.dial(wish, now)
@@ -46,7 +46,7 @@ describe('a member that is not connected', () => {
       peers.connected(`client ${i}`, undefined, 0)
       peers.disconnected(`client ${i}`, 1)
     }
-    peers.introduced(peers.connected('n2', undefined, 0), { record: recordOf(2) } as MemberHello, undefined)
+    peers.recordHello(peers.connected('n2', undefined, 0), { record: recordOf(2) } as MemberHello, undefined)
     peers.disconnected('n2', 10_000)
     expect(isDialled(10_000)).toBe(false)
     expect(isDialled(10_000 + FALLBACK_MS)).toBe(true)

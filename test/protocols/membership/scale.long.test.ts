@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { MeshOfTest } from '../../support/membership-mesh.ts'
+import { MembershipFixture } from '../../support/membership-mesh.ts'
 
 /** Measures the mean and maximum bytes per second that a node sends on the liveness channel, including headers. */
-async function quietTraffic(mesh: MeshOfTest, ms: number): Promise<{ mean: number; most: number }> {
+async function quietTraffic(mesh: MembershipFixture, ms: number): Promise<{ mean: number; most: number }> {
   const sent = () => mesh.members.map(({ host }) => host.traffic.planes.liveness.sentBytes)
   const before = sent()
   await mesh.run(ms)
@@ -13,7 +13,7 @@ async function quietTraffic(mesh: MeshOfTest, ms: number): Promise<{ mean: numbe
 test('idle traffic per node is low, and about the same for 3 and 60 members', async () => {
   const means: number[] = []
   for (const count of [3, 60]) {
-    const mesh = new MeshOfTest(`quiet ${count}`)
+    const mesh = new MembershipFixture(`quiet ${count}`)
     await mesh.mesh(count)
     await mesh.run(20_000)
     const { mean, most } = await quietTraffic(mesh, 60_000)
@@ -24,7 +24,7 @@ test('idle traffic per node is low, and about the same for 3 and 60 members', as
 })
 
 test('100 members detect a crash within a second, and a silent failure after the suspicion timeout', async () => {
-  const mesh = new MeshOfTest('hundred')
+  const mesh = new MembershipFixture('hundred')
   const members = await mesh.mesh(100)
   await mesh.run(5000)
   const [crashed, dark] = [members[57]!, members[21]!]

@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
 import {
+  bootstrapQuorum,
   confirmationsWanted,
   crashWitnessesWanted,
-  foundingQuorum,
   goneAfter,
   ownFailuresCount,
   quorumOf,
+  scaleByHealth,
   settleMs,
-  stretched,
   suspicionMs,
   suspicionMsMax,
   suspicionMsMin,
@@ -97,9 +97,9 @@ test.each([
 
 test('any two bootstrap quorums overlap', () => {
   for (let expected = 1; expected <= 48; expected++)
-    expect(2 * foundingQuorum(expected)).toBeGreaterThan(expected)
-  expect(foundingQuorum(3)).toBe(2)
-  expect(foundingQuorum(4)).toBe(3)
+    expect(2 * bootstrapQuorum(expected)).toBeGreaterThan(expected)
+  expect(bootstrapQuorum(3)).toBe(2)
+  expect(bootstrapQuorum(4)).toBe(3)
 })
 
 test('an away member becomes gone sooner if its node has a new member ID', () => {
@@ -108,7 +108,7 @@ test('an away member becomes gone sooner if its node has a new member ID', () =>
 })
 
 test('timeouts are multiplied by the local health score plus one', () => {
-  expect([0, 1, 8].map(health => stretched(500, health))).toEqual([500, 1000, 4500])
+  expect([0, 1, 8].map(health => scaleByHealth(500, health))).toEqual([500, 1000, 4500])
 })
 
 test('in every profile an indirect ack fits in a probe interval, and several beats in an ack timeout', () => {

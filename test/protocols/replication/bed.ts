@@ -6,7 +6,7 @@ import type { Site } from '../../../sim/replication/process.ts'
 import { World } from '../../../sim/replication/world.ts'
 import type { ReplicationOptions } from '../../../src/protocols/replication/options.ts'
 
-export class Bed {
+export class ReplicationFixture {
   readonly world: World
 
   constructor(options: Partial<WorldOptions> = {}, protocol: Partial<ReplicationOptions> = {}) {
@@ -15,13 +15,13 @@ export class Bed {
       ...options,
     })
     Object.assign(this.world.protocol, protocol)
-    this.world.clients.lostOf = 0
+    this.world.clients.responseLossRate = 0
     this.world.begin()
     this.pass(300)
   }
 
   pass(ms: number): void {
-    this.world.agenda.until(this.world.agenda.now + ms)
+    this.world.agenda.runUntil(this.world.agenda.now + ms)
   }
 
   site(store: string): Site {

@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
 import { Actors } from '../../../src/model/task/versions.ts'
 import { BatchWriter, batchOf } from '../../../src/protocols/replication/change-batch.ts'
-import { FormerLists } from '../../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../../src/protocols/replication/former-lists.ts'
 import { FrameReader, FrameWriter } from '../../../src/protocols/replication/frames.ts'
 import {
   BUCKETS,
@@ -35,7 +35,7 @@ const vector = fc
 const members = fc.uniqueArray(store, { minLength: 1, maxLength: 4 })
 const lists = fc
   .array(fc.record({ members, quorum: fc.integer({ min: 1, max: 5 }), at: fc.nat() }), { maxLength: 3 })
-  .map(all => all.reduce((sum, each) => sum.add(each.members, each.quorum, each.at), FormerLists.NONE))
+  .map(all => all.reduce((sum, each) => sum.add(each.members, each.quorum, each.at), FormerReplicaSets.NONE))
 const bytes = fc.uint8Array({ maxLength: 60 })
 const range = fc.nat(65_535)
 const number = fc.maxSafeNat()

@@ -4,11 +4,11 @@
  */
 
 import { describe, expect, test } from 'vitest'
-import { FURTHER_MIXES, MIXES } from '../../../sim/replication/environment.ts'
+import { MIXES, OPT_IN_MIXES } from '../../../sim/replication/environment.ts'
 import { hunt, REPLICATION_MUTANTS } from '../../../sim/replication/mutants.ts'
 import { runSeed, worldOf } from '../../../sim/replication/world.ts'
 
-test.each([...MIXES, ...FURTHER_MIXES])('all invariants hold with the %s mix', mix => {
+test.each([...MIXES, ...OPT_IN_MIXES])('all invariants hold with the %s mix', mix => {
   for (let seed = 1; seed <= 12; seed++) expect(runSeed(seed, mix), `seed ${seed}, mix ${mix}`).toEqual([])
 })
 

@@ -7,15 +7,15 @@ import { expect, test } from 'vitest'
 import { batchOf, type ChangeBatch, changesOf } from '../../../src/protocols/replication/change-batch.ts'
 import type { Append, ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
 import type { RangeReplica } from '../../../src/protocols/replication/range/range-replica.ts'
-import { Bed } from './bed.ts'
+import { ReplicationFixture } from './bed.ts'
 
-function replicaOf(bed: Bed, store: string): RangeReplica {
+function replicaOf(bed: ReplicationFixture, store: string): RangeReplica {
   const replica = bed.site(store).process?.replication.replica(0)
   if (replica === undefined) throw new Error(`${store} does not hold the range`)
   return replica
 }
 
-function spareOf(bed: Bed): string {
+function spareOf(bed: ReplicationFixture): string {
   const list = bed.list()
   return bed.world.upSites().find(({ disk }) => !list.includes(disk.store))?.disk.store as string
 }
@@ -23,20 +23,20 @@ function spareOf(bed: Bed): string {
 // Trace 33 (rule 4). A task with a generated ID is created, completed and dropped, but the response is lost. The caller
 // retries at an activating member. If that member accepted the retry immediately, the task would run again.
 test('trace 33: a retried creation with a generated ID waits for activation', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = [...bed.list()] as [string, string, string]
-  bed.world.clients.lostOf = 1
+  bed.world.clients.responseLossRate = 1
   const op = bed.world.clients.call('create', 'task', a, { isGenerated: true })
   bed.pass(2500)
   expect(bed.starts('task')).toEqual([a])
   expect(bed.site(b).process?.records.get(0, 'task')).toBeUndefined()
   for (const store of [a, b, c]) bed.crash(store)
-  bed.world.clients.lostOf = 0
+  bed.world.clients.responseLossRate = 0
   bed.restart(a)
   bed.pass(900)
   // The caller keeps retrying, but an activating member accepts only first attempts.
   expect(bed.role(a)).toBe('activating')
-  expect(replicaOf(bed, a).takesMinted).toBe(true)
+  expect(replicaOf(bed, a).acceptsGeneratedIds).toBe(true)
   expect(op.answeredAt).toBeNaN()
   bed.restart(b)
   bed.restart(c)
@@ -48,7 +48,7 @@ test('trace 33: a retried creation with a generated ID waits for activation', ()
 // Trace 34. A disk sync is in flight while the range is deleted. If its completion restored the synced version vector,
 // the member would claim data that it has deleted.
 test('trace 34: a sync that completes after range deletion does not restore the version vector', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b] = [...bed.list()] as [string, string]
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
   bed.pass(500)
@@ -65,7 +65,7 @@ test('trace 34: a sync that completes after range deletion does not restore the 
 // Trace 35 (rule 11). The first replica has handed the range over but stays in the mesh. A member outside the replica
 // set keeps sending follow-ups to it, so it must forward them.
 test('trace 35: a previous owner forwards a relay to the new owner', () => {
-  const bed = new Bed({ stores: 4 })
+  const bed = new ReplicationFixture({ stores: 4 })
   const [a, b] = [...bed.list()] as [string, string]
   const spare = spareOf(bed)
   bed.site(a).process?.replication.handOver()
@@ -87,13 +87,13 @@ test('trace 35: a previous owner forwards a relay to the new owner', () => {
 // Trace 36. Three replicas act as owners, and all stay unconfirmed because a member was wiped. Unconfirmed owners must
 // announce their ownership too, or none would yield.
 test('trace 36: competing owners yield to the first replica, even when unconfirmed', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.pass(2000)
   for (const store of [b, c]) {
     const replica = replicaOf(bed, store)
-    replica.standIn = true
-    replica.settle(bed.world.agenda.now)
+    replica.isTemporaryOwner = true
+    replica.updateRole(bed.world.agenda.now)
   }
   bed.pass(30)
   for (const store of [a, b, c]) replicaOf(bed, store).unsure = true
@@ -104,7 +104,7 @@ test('trace 36: competing owners yield to the first replica, even when unconfirm
 // Trace 39 (rule 7). A member has deleted a range's version vector and is about to delete the records. If a view change
 // saved the vector again, it would cover deleted records after a crash.
 test('trace 39: a view change during range deletion does not persist the version vector again', () => {
-  const bed = new Bed({ stores: 4 })
+  const bed = new ReplicationFixture({ stores: 4 })
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
   bed.pass(500)
@@ -128,7 +128,7 @@ test('trace 39: a view change during range deletion does not persist the version
 
 // Trace 40. The range is deleted while the records for a chunk are being read.
 test('trace 40: a chunk is discarded if its copy ends during the read', () => {
-  const bed = new Bed({ stores: 4 })
+  const bed = new ReplicationFixture({ stores: 4 })
   const [a, , c] = [...bed.list()] as [string, string, string]
   const spare = spareOf(bed)
   for (let i = 0; i < 6; i++) bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
@@ -159,7 +159,7 @@ test('trace 40: a chunk is discarded if its copy ends during the read', () => {
 // Trace 41. A member outside the replica set has stored a chunk's records when the copy is aborted. It must still track
 // the range, or the records would never be deleted.
 test('trace 41: records from an aborted copy are eventually deleted', () => {
-  const bed = new Bed({ stores: 4 })
+  const bed = new ReplicationFixture({ stores: 4 })
   const [a] = bed.list() as [string]
   const spare = spareOf(bed)
   for (let i = 0; i < 6; i++) bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
@@ -185,7 +185,7 @@ test('trace 41: records from an aborted copy are eventually deleted', () => {
 
 /** Creates a mesh of 16 ranges that has just admitted a member. `send` is the original network function. */
 function withNewcomer() {
-  const bed = new Bed({ ranges: 16 })
+  const bed = new ReplicationFixture({ ranges: 16 })
   const [founder] = bed.world.upSites()
   if (founder === undefined) throw new Error('one is up')
   const newcomer = bed.world.admit(founder)
@@ -208,7 +208,7 @@ test('trace 51: a new member without data waits to learn which replicas are read
   expect(first.length).toBeGreaterThan(0)
   for (const replica of first) {
     for (const other of replica.list) if (other !== store) replica.peer(other).resetProgress()
-    replica.settle(bed.world.agenda.now)
+    replica.updateRole(bed.world.agenda.now)
   }
   bed.pass(4000)
   expect(first.map(({ role }) => role)).toEqual(first.map(() => 'activating'))
@@ -241,7 +241,7 @@ test('trace 52: a new replica repeats its query until an owner responds', () => 
 // Then those two crash and the first two return. They are a majority of the only replica set that they know, but must
 // not assume that they have every acknowledged change.
 test('trace 62: an owner stays unconfirmed if it may have missed a replica set while offline', () => {
-  const bed = new Bed({ stores: 4 })
+  const bed = new ReplicationFixture({ stores: 4 })
   const [a, b, c] = [...bed.list()] as [string, string, string]
   const spare = spareOf(bed)
   for (const store of [b, c]) bed.crash(store)
@@ -263,7 +263,7 @@ test('trace 62: an owner stays unconfirmed if it may have missed a replica set w
 })
 
 test('a restarted member learns the replica sets from a peer and is confirmed without the full roster', () => {
-  const bed = new Bed({ stores: 6 })
+  const bed = new ReplicationFixture({ stores: 6 })
   const [a, b, c, ...others] = [...bed.list(), ...bed.world.upSites().map(({ disk }) => disk.store)]
   const spares = others.filter(store => ![a, b, c].includes(store))
   for (const store of [b, c] as string[]) {
@@ -282,7 +282,7 @@ test('a restarted member learns the replica sets from a peer and is confirmed wi
 // Trace 63 (rule 8). If A sent an unsynced task in a chunk and then crashed, B would hold a change that no version
 // vector covers. A retried request would wait forever for that change to replicate.
 test('trace 63: a copy contains only changes that its source has synced', () => {
-  const bed = new Bed({ seed: 3, stores: 4 })
+  const bed = new ReplicationFixture({ seed: 3, stores: 4 })
   const [a] = bed.list() as [string]
   const spare = spareOf(bed)
   bed.answered(bed.world.clients.call('create', 't0', a, { at: bed.inMs(60_000) }))
@@ -307,7 +307,7 @@ test('trace 63: a copy contains only changes that its source has synced', () => 
 test.each([false, true])(
   'trace 64: a change known only from a copied record is replicated (replaced: %s)',
   isReplaced => {
-    const bed = new Bed({ seed: 3, stores: 4 }, { treeMs: 2000 })
+    const bed = new ReplicationFixture({ seed: 3, stores: 4 }, { treeMs: 2000 })
     const [a, , c] = [...bed.list()] as [string, string, string]
     const spare = spareOf(bed)
     for (let i = 0; i < 6; i++) bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
@@ -348,12 +348,12 @@ test.each([false, true])(
 )
 
 test('writes continue after a version vector gains a change with holes before it', () => {
-  const bed = new Bed({ seed: 3 })
+  const bed = new ReplicationFixture({ seed: 3 })
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.answered(bed.world.clients.call('create', 't0', a, { at: bed.inMs(60_000) }))
   const replica = replicaOf(bed, a)
   const actor = bed.world.actors.learn(Uint8Array.of(9, 9, 9, 9, 9, 9, 9, 9))
-  replica.joined(replica.applied.withAlone(actor, 4), bed.world.agenda.now)
+  replica.mergeCopiedVector(replica.applied.withSingleChange(actor, 4), bed.world.agenda.now)
   bed.pass(1000)
   for (const store of [a, b, c]) expect(replicaOf(bed, store).applied.covers(actor, 4)).toBe(true)
   const create = (id: string) => bed.world.clients.call('create', id, undefined, { at: bed.inMs(60_000) })
@@ -369,7 +369,7 @@ test('writes continue after a version vector gains a change with holes before it
 })
 
 test('messages that arrive during a read are queued or resent, and none is lost', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b] = [...bed.list()] as [string, string]
   const { process } = bed.site(b)
   if (process === undefined) throw new Error('it is up')
@@ -396,11 +396,11 @@ test('messages that arrive during a read are queued or resent, and none is lost'
   // Changes that overflowed the inbox are resent or copied.
   bed.pass(10_000)
   for (const id of ['t1', 't199']) expect(bed.holders(id)).toContain(b)
-  expect(bed.world.history.broken).toEqual([])
+  expect(bed.world.history.violations).toEqual([])
 })
 
 test.each([0, 1])('anti-entropy restores a record that replica %i lost silently', n => {
-  const bed = new Bed({}, { treeMs: 2000 })
+  const bed = new ReplicationFixture({}, { treeMs: 2000 })
   const list = bed.list()
   bed.answered(bed.world.clients.call('create', 'task', list[0], { at: bed.inMs(60_000) }))
   bed.pass(1000)
@@ -416,7 +416,7 @@ test.each([0, 1])('anti-entropy restores a record that replica %i lost silently'
 // Trace 65 (rule 1). An owner's changes are lost during a partition. If every later send reset the retransmission
 // timer, a busy range would not resend them and would acknowledge nothing.
 test('trace 65: lost changes are retransmitted during continuous writes', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, ...others] = [...bed.list()] as [string, string, string]
   const restore = others.map(store => {
     const { process } = bed.site(store)
@@ -441,10 +441,10 @@ test('trace 65: lost changes are retransmitted during continuous writes', () => 
 // changes, so the new owner must request the outcome even while its own writes are in flight. Otherwise the run would
 // stay open and no finished record could be dropped.
 test('trace 77: a continuously writing owner fetches changes that only other replicas have', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = [...bed.list()] as [string, string, string]
   const sent: Append[] = []
-  bed.world.saw = (_from, _to, message) => {
+  bed.world.onSend = (_from, _to, message) => {
     if (message.type === 'append') sent.push(message)
   }
   bed.answered(bed.world.clients.call('create', 't0', a, { at: bed.inMs(60_000) }))

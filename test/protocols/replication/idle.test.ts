@@ -2,19 +2,19 @@
 
 import { expect, test } from 'vitest'
 import type { ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
-import { slotAfter } from '../../../src/protocols/replication/range/digests.ts'
+import { nextStaggeredTime } from '../../../src/protocols/replication/range/digests.ts'
 import { TickSchedule } from '../../../src/protocols/replication/tick-schedule.ts'
-import { Bed } from './bed.ts'
+import { ReplicationFixture } from './bed.ts'
 
 /** Counts the messages sent from now on, by type. */
-function count(bed: Bed): Map<ReplicationMessage['type'], number> {
+function count(bed: ReplicationFixture): Map<ReplicationMessage['type'], number> {
   const counts = new Map<ReplicationMessage['type'], number>()
-  bed.world.saw = (_from, _to, { type }) => counts.set(type, (counts.get(type) ?? 0) + 1)
+  bed.world.onSend = (_from, _to, { type }) => counts.set(type, (counts.get(type) ?? 0) + 1)
   return counts
 }
 
 test('replicas that are in sync exchange no digests', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   bed.answered(bed.world.clients.call('create', 'task', undefined, { at: bed.inMs(60_000) }))
   bed.pass(3000)
   const counts = count(bed)
@@ -23,11 +23,11 @@ test('replicas that are in sync exchange no digests', () => {
 })
 
 test('a replica does not forward changes that are in flight from the owner', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.pass(3000)
   const senders = new Set<string>()
-  bed.world.saw = (from, _to, { type }) => void (type === 'append' && senders.add(from))
+  bed.world.onSend = (from, _to, { type }) => void (type === 'append' && senders.add(from))
   for (let i = 0; i < 20; i++) {
     bed.world.network.clog(a, c, bed.world.agenda.now + 150)
     bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
@@ -37,7 +37,7 @@ test('a replica does not forward changes that are in flight from the owner', () 
 })
 
 test('a replica forwards changes that a busy owner cannot deliver', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, , c] = [...bed.list()] as [string, string, string]
   bed.pass(3000)
   bed.world.network.clog(a, c, bed.world.agenda.now + 60_000)
@@ -49,7 +49,7 @@ test('a replica forwards changes that a busy owner cannot deliver', () => {
 })
 
 test('a change triggers digests until the replicas know that they are in sync', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.pass(3000)
   const counts = count(bed)
@@ -69,7 +69,7 @@ test('a change triggers digests until the replicas know that they are in sync', 
 })
 
 test('lost digests are resent in both directions', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b] = [...bed.list()] as [string, string]
   bed.pass(3000)
   const send = bed.world.network.send.bind(bed.world.network)
@@ -93,7 +93,7 @@ test('lost digests are resent in both directions', () => {
 // then resets that readiness at the peer. The peer must query again, or the two would permanently disagree about the
 // owner.
 test("a peer learns a new replica's readiness again after a late view change", () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
   bed.pass(3000)
@@ -109,7 +109,7 @@ test("a peer learns a new replica's readiness again after a late view change", (
 })
 
 test('replicas in sync exchange one summary, and fall back to digests when summaries differ', () => {
-  const bed = new Bed({ ranges: 4 }, { digestIdleMs: 1000 })
+  const bed = new ReplicationFixture({ ranges: 4 }, { digestIdleMs: 1000 })
   const [a, b] = [...bed.list()] as [string, string]
   bed.answered(bed.world.clients.call('create', 'task', undefined, { at: bed.inMs(600_000) }))
   bed.pass(3000)
@@ -131,7 +131,7 @@ test('replicas in sync exchange one summary, and fall back to digests when summa
 })
 
 test('periodic work for many ranges is spread over the period', () => {
-  const slots = Array.from({ length: 1000 }, (_, range) => slotAfter(5000, 10_000, range))
+  const slots = Array.from({ length: 1000 }, (_, range) => nextStaggeredTime(5000, 10_000, range))
   for (const at of slots) {
     expect(at).toBeGreaterThan(5000)
     expect(at).toBeLessThanOrEqual(15_000)
@@ -140,7 +140,9 @@ test('periodic work for many ranges is spread over the period', () => {
     const from = 5000 + tenth * 1000
     expect(slots.filter(at => at > from && at <= from + 1000).length).toBeGreaterThan(80)
   }
-  expect(slotAfter(slotAfter(0, 700, 3), 700, 3) - slotAfter(0, 700, 3)).toBeCloseTo(700)
+  expect(nextStaggeredTime(nextStaggeredTime(0, 700, 3), 700, 3) - nextStaggeredTime(0, 700, 3)).toBeCloseTo(
+    700,
+  )
 })
 
 test('a tick visits woken items, and other items only when they are due', () => {

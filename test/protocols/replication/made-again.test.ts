@@ -3,14 +3,14 @@
 import { expect, test } from 'vitest'
 import type { Process } from '../../../sim/replication/process.ts'
 import type { ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
-import { Bed } from './bed.ts'
+import { ReplicationFixture } from './bed.ts'
 
 // Trace 75 (rule 9). A creates and completes a task, then crashes before replicating it. The caller retries at B, where
 // the task fails permanently. The new owner C copies A's finished record and drops it. C then copies B's record, which
 // remains only on C although the version vectors match.
 test('a duplicate creation triggers a record comparison as soon as the replicas are in sync', () => {
   for (const isNoticed of [true, false]) {
-    const bed = new Bed()
+    const bed = new ReplicationFixture()
     const [owner, replica, third] = [...bed.list()] as [string, string, string]
     bed.answered(bed.world.clients.call('create', 'task', owner, { at: bed.inMs(600_000) }))
     bed.pass(2000)
@@ -18,8 +18,8 @@ test('a duplicate creation triggers a record comparison as soon as the replicas 
     // Simulate the other member's change having ended the task on these replicas.
     for (const store of [replica, third]) (bed.site(store).process as Process).made.drop(0, 'task')
     const process = bed.site(owner).process as Process
-    if (isNoticed) process.made.madeAgain.add(0)
-    process.replication.replica(0)?.received()
+    if (isNoticed) process.made.recreatedRanges.add(0)
+    process.replication.replica(0)?.afterMessage()
     bed.pass(10_000)
     expect(bed.holders('task').length).toBe(isNoticed ? 3 : 1)
   }
@@ -29,7 +29,7 @@ test('a duplicate creation triggers a record comparison as soon as the replicas 
 // owner, which runs the task. Later, the owner copies the temporary owner's record and retires that replica set before
 // the copy is synced. If a replica dropped its finished record now, the late copy would resurrect the task.
 test('trace 78: a replica keeps a finished record until it has the changes of a retired replica set', () => {
-  const bed = new Bed({ replicas: 2 })
+  const bed = new ReplicationFixture({ replicas: 2 })
   const [owner, replica] = [...bed.list()] as [string, string]
   const standIn = [...bed.world.sites.keys()].find(store => store !== owner && store !== replica) as string
   bed.crash(owner)

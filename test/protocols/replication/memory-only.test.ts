@@ -2,13 +2,13 @@
 
 import { describe, expect, test } from 'vitest'
 import type { Dot } from '../../../src/model/task/versions.ts'
-import { ackViewOf, countOf } from '../../../src/protocols/replication/acknowledgements.ts'
-import { Bed } from './bed.ts'
+import { ackViewOf, countReplicas } from '../../../src/protocols/replication/acknowledgements.ts'
+import { ReplicationFixture } from './bed.ts'
 
 describe('in-memory replicas', () => {
   test("count toward the 'any' acknowledgement level, but not 'majority'", () => {
-    const [owner, ...others] = new Bed().list() as [string, ...string[]]
-    const bed = new Bed({ memoryOnly: others })
+    const [owner, ...others] = new ReplicationFixture().list() as [string, ...string[]]
+    const bed = new ReplicationFixture({ memoryOnly: others })
     bed.world.clients.call('create', 'task', owner, { at: bed.inMs(60_000) })
     bed.pass(1000)
     expect(bed.holders('task')).toEqual([...bed.list()].sort())
@@ -16,7 +16,7 @@ describe('in-memory replicas', () => {
     const dot = replica?.applied.dots().next().value
     if (replica === undefined || dot === undefined) throw new Error('it has written')
     const counts = (['any', 'majority'] as const).map(copies =>
-      countOf({ ...dot, copies }, ackViewOf(replica)),
+      countReplicas({ ...dot, copies }, ackViewOf(replica)),
     )
     expect(counts).toEqual([3, 1])
     const told: string[] = []
@@ -27,8 +27,8 @@ describe('in-memory replicas', () => {
   })
 
   test("count toward 'majority' if no replica has a disk", () => {
-    const memoryOnly = new Bed().list()
-    const bed = new Bed({ memoryOnly })
+    const memoryOnly = new ReplicationFixture().list()
+    const bed = new ReplicationFixture({ memoryOnly })
     const op = bed.world.clients.call('create', 'task', memoryOnly[0] as string, { at: bed.inMs(60_000) })
     bed.pass(1000)
     const replica = bed.site(memoryOnly[0] as string).process?.replication.replica(0)
@@ -42,9 +42,9 @@ describe('in-memory replicas', () => {
   })
 
   test('do not allow a former replica to delete its durable copy', () => {
-    const list = new Bed({ stores: 4 }).list() as [string, string, string]
+    const list = new ReplicationFixture({ stores: 4 }).list() as [string, string, string]
     const [, ...others] = list
-    const bed = new Bed({ stores: 4, memoryOnly: others })
+    const bed = new ReplicationFixture({ stores: 4, memoryOnly: others })
     expect(bed.list()).toEqual(list)
     const [away] = list
     const spare = bed.world

@@ -3,19 +3,19 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import {
+  type AckLevel,
   Acknowledgements,
   type AckView,
-  defaultCopies,
-  type RequiredCopies,
+  defaultAckLevel,
 } from '../../../src/protocols/replication/acknowledgements.ts'
 import { batchOf } from '../../../src/protocols/replication/change-batch.ts'
-import { FormerLists } from '../../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../../src/protocols/replication/former-lists.ts'
 import { ChangeLog } from '../../../src/protocols/replication/range/change-log.ts'
 import {
-  answersNeeded,
-  isSure,
+  hasAllAcknowledged,
   mayDelete,
   QuorumRound,
+  responsesNeeded,
 } from '../../../src/protocols/replication/range/quorum-round.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
 import { runs } from '../../support/tasks.ts'
@@ -33,20 +33,20 @@ describe('the change log', () => {
   test('returns the changes that a peer lacks, in order', () => {
     expect(
       filled(9)
-        .lacking(upTo(9), upTo(6), 1e6)
+        .missingBatches(upTo(9), upTo(6), 1e6)
         ?.map(({ n }) => n),
     ).toEqual([7, 8, 9])
-    expect(filled(9).lacking(upTo(9), upTo(9), 1e6)).toEqual([])
+    expect(filled(9).missingBatches(upTo(9), upTo(9), 1e6)).toEqual([])
   })
 
   test('returns undefined if it cannot supply every missing change', () => {
     const log = filled(9)
     log.trim(upTo(5))
-    expect(log.lacking(upTo(9), upTo(4), 1e6)).toBeUndefined()
-    expect(log.lacking(upTo(9), upTo(5), 1e6)).toHaveLength(4)
+    expect(log.missingBatches(upTo(9), upTo(4), 1e6)).toBeUndefined()
+    expect(log.missingBatches(upTo(9), upTo(5), 1e6)).toHaveLength(4)
     // Only copying records can fill a hole.
     expect(
-      log.lacking(upTo(9), VersionVector.from([{ actor: 1, n: 9 }], [{ actor: 1, n: 7 }]), 1e6),
+      log.missingBatches(upTo(9), VersionVector.from([{ actor: 1, n: 9 }], [{ actor: 1, n: 7 }]), 1e6),
     ).toBeUndefined()
   })
 
@@ -57,14 +57,14 @@ describe('the change log', () => {
       if (isConfirmed) log.trim(upTo(n))
       log.tick(n * 2000)
     }
-    expect(log.lacking(upTo(50), upTo(5), 1e6)?.length).toBe(isConfirmed ? 45 : undefined)
+    expect(log.missingBatches(upTo(50), upTo(5), 1e6)?.length).toBe(isConfirmed ? 45 : undefined)
   })
 
   test('is bounded', () => {
     const log = filled(5000, 100)
     expect(log.length).toBeLessThanOrEqual(125)
-    expect(log.lacking(upTo(5000), upTo(4950), 1e6)).toHaveLength(50)
-    expect(log.lacking(upTo(5000), upTo(100), 1e6)).toBeUndefined()
+    expect(log.missingBatches(upTo(5000), upTo(4950), 1e6)).toHaveLength(50)
+    expect(log.missingBatches(upTo(5000), upTo(100), 1e6)).toBeUndefined()
   })
 
   test('gives the changes of several actors in the order in which they were applied', () => {
@@ -80,7 +80,7 @@ describe('the change log', () => {
         { actor: 2, n: two },
       ])
     const lacking = (has: VersionVector): string[] | undefined =>
-      log.lacking(vector(3, 3), has, 1e6)?.map(({ actor, n }) => `${actor} ${n}`)
+      log.missingBatches(vector(3, 3), has, 1e6)?.map(({ actor, n }) => `${actor} ${n}`)
     expect(lacking(VersionVector.EMPTY)).toEqual(order)
     expect(lacking(vector(2, 1))).toEqual(['2 2', '2 3', '1 3'])
     expect(lacking(vector(3, 2))).toEqual(['2 3'])
@@ -93,7 +93,7 @@ describe('the change log', () => {
     const push = (n: number): void =>
       log.push({ actor: 1, n, count: 1, after: [], bytes: frame.subarray(n, n + 5) })
     const framed = (): number[] =>
-      log.lacking(upTo(log.length), upTo(0), 1e6)?.flatMap(({ n, bytes }) => {
+      log.missingBatches(upTo(log.length), upTo(0), 1e6)?.flatMap(({ n, bytes }) => {
         expect(bytes).toEqual(new Uint8Array(5).fill(7))
         return bytes.buffer === frame.buffer ? [n] : []
       }) ?? []
@@ -109,11 +109,11 @@ describe('the change log', () => {
     expect(framed()).toEqual([3])
     log.trim(upTo(2))
     log.tick(6000)
-    expect(log.lacking(upTo(3), upTo(2), 1e6)?.[0]?.bytes.buffer).not.toBe(frame.buffer)
+    expect(log.missingBatches(upTo(3), upTo(2), 1e6)?.[0]?.bytes.buffer).not.toBe(frame.buffer)
   })
 
   test('stops returning changes at the byte limit', () => {
-    expect(filled(100).lacking(upTo(100), upTo(0), 55)).toHaveLength(6)
+    expect(filled(100).missingBatches(upTo(100), upTo(0), 55)).toHaveLength(6)
   })
 })
 
@@ -128,10 +128,10 @@ describe('acknowledging a change', () => {
     ...parts,
   })
   const dot = { actor: 1, n: 5 }
-  const copies = (which: RequiredCopies, of: AckView): number | undefined =>
-    new Acknowledgements().copiesOf({ ...dot, copies: which }, of)
+  const copies = (which: AckLevel, of: AckView): number | undefined =>
+    new Acknowledgements().acknowledgedCount({ ...dot, copies: which }, of)
 
-  test.each<[string, RequiredCopies, AckView, number | undefined]>([
+  test.each<[string, AckLevel, AckView, number | undefined]>([
     ['with one copy of two that are wanted', 'majority', view({ a: 5 }), undefined],
     ['with two', 'majority', view({ a: 5, c: 7 }), 2],
     ['with copies outside of the list', 'majority', view({ a: 5, d: 5, e: 5 }), undefined],
@@ -236,7 +236,7 @@ describe('acknowledging a change', () => {
     const wait = fc.record({
       actor: fc.integer({ min: 1, max: 2 }),
       n: fc.integer({ min: 1, max: 6 }),
-      copies: fc.constantFrom<RequiredCopies>('any', 'up', 'majority', 'all'),
+      copies: fc.constantFrom<AckLevel>('any', 'up', 'majority', 'all'),
       givesUp: fc.boolean(),
     })
     const has = fc.array(vector, { minLength: 4, maxLength: 4 })
@@ -274,7 +274,7 @@ describe('acknowledging a change', () => {
             acks.settle(of)
             for (const i of open) {
               const each = waits[i] as (typeof waits)[number]
-              if (new Acknowledgements().copiesOf(each, of) === undefined) continue
+              if (new Acknowledgements().acknowledgedCount(each, of) === undefined) continue
               counted.add(i)
               open.delete(i)
             }
@@ -289,7 +289,7 @@ describe('acknowledging a change', () => {
 })
 
 test("the default acknowledgement level is 'up' for two members and 'majority' otherwise", () => {
-  expect([1, 2, 3, 5].map(defaultCopies)).toEqual(['majority', 'up', 'majority', 'majority'])
+  expect([1, 2, 3, 5].map(defaultAckLevel)).toEqual(['majority', 'up', 'majority', 'majority'])
 })
 
 test('a member deletes a range only when all replicas have its data, with a quorum on disk', () => {
@@ -300,7 +300,7 @@ test('a member deletes a range only when all replicas have its data, with a quor
     const round = new QuorumRound(1, 'v', 0)
     const list = ['a', 'b', 'c']
     for (const [i, durable] of durables.entries())
-      round.addAnswer(list[i] as string, 1, {
+      round.addResponse(list[i] as string, 1, {
         viewId: 'v',
         vector: upTo(parts.n ?? 4),
         ready: true,
@@ -332,13 +332,13 @@ describe('replica sets', () => {
     for (let size = 1; size <= 7; size++) {
       for (let quorum = 1; quorum <= size; quorum++)
         expect(
-          answersNeeded({ members: Array.from({ length: size }, (_, i) => `${i}`), quorum }) + quorum,
+          responsesNeeded({ members: Array.from({ length: size }, (_, i) => `${i}`), quorum }) + quorum,
         ).toBe(size + 1)
     }
   })
 
   test('the later update of a former set wins, and retirement wins a tie', () => {
-    const open = FormerLists.NONE.add(['a', 'b'], 2, 1000)
+    const open = FormerReplicaSets.NONE.add(['a', 'b'], 2, 1000)
     const over = open.retire(() => true)
     expect(open.join(over).open).toEqual([])
     expect(over.join(open).open).toEqual([])
@@ -354,7 +354,7 @@ describe('replica sets', () => {
       steps.reduce((all, { of, at, retire }) => {
         const next = all.add([`s${of}`, 'x'], 2, at)
         return retire ? next.retire(list => list.members[0] === `s${of}`) : next
-      }, FormerLists.NONE),
+      }, FormerReplicaSets.NONE),
     )
     fc.assert(
       fc.property(lists, lists, lists, (a, b, c) => {
@@ -370,11 +370,11 @@ describe('replica sets', () => {
     const round = new QuorumRound(7, 'v', 0)
     const list = [{ members: ['me', 'b', 'c'], quorum: 2 }]
     const answer = { viewId: 'v', vector: upTo(4), ready: true, active: false, durable: true }
-    expect(round.addAnswer('b', 6, answer)).toBe(false)
-    expect(isSure(round, list, 'me', upTo(4), () => false)).toBe(false)
-    round.addAnswer('b', 7, answer)
-    expect(isSure(round, list, 'me', upTo(3), () => false)).toBe(false)
-    expect(isSure(round, list, 'me', upTo(4), () => false)).toBe(true)
+    expect(round.addResponse('b', 6, answer)).toBe(false)
+    expect(hasAllAcknowledged(round, list, 'me', upTo(4), () => false)).toBe(false)
+    round.addResponse('b', 7, answer)
+    expect(hasAllAcknowledged(round, list, 'me', upTo(3), () => false)).toBe(false)
+    expect(hasAllAcknowledged(round, list, 'me', upTo(4), () => false)).toBe(true)
   })
 
   test('a quorum round does not wait for removed or long-gone members', () => {
@@ -382,10 +382,10 @@ describe('replica sets', () => {
     const list = [{ members: ['a', 'b', 'c'], quorum: 2 }]
     const gone = new Set(['a'])
     const isGone = (store: string): boolean => gone.has(store)
-    round.addAnswer('b', 7, { viewId: 'v', vector: upTo(4), ready: true, active: false, durable: true })
-    expect(isSure(round, list, 'me', upTo(4), isGone)).toBe(false)
+    round.addResponse('b', 7, { viewId: 'v', vector: upTo(4), ready: true, active: false, durable: true })
+    expect(hasAllAcknowledged(round, list, 'me', upTo(4), isGone)).toBe(false)
     gone.add('c')
-    expect(isSure(round, list, 'me', upTo(4), isGone)).toBe(true)
-    expect(isSure(round, list, 'me', upTo(3), isGone)).toBe(false)
+    expect(hasAllAcknowledged(round, list, 'me', upTo(4), isGone)).toBe(true)
+    expect(hasAllAcknowledged(round, list, 'me', upTo(3), isGone)).toBe(false)
   })
 })

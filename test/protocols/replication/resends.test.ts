@@ -87,7 +87,7 @@ function run(line: Line, float: () => number): number {
     const vector = has
     later(line.syncMs, () => {
       if (!isLost())
-        later(line.delayMs, () => sender.peer.confirms(vector, now, REPLICATION_DEFAULTS.resendMs))
+        later(line.delayMs, () => sender.peer.onConfirmation(vector, now, REPLICATION_DEFAULTS.resendMs))
     })
   }
   const step = (): void => {
@@ -102,7 +102,7 @@ function run(line: Line, float: () => number): number {
       if (sender.applied.of(OTHER) === n - 1) {
         has = has.advance(OTHER, n)
         sender.change(OTHER, n, now)
-        sender.peer.confirms(has, now, REPLICATION_DEFAULTS.resendMs)
+        sender.peer.onConfirmation(has, now, REPLICATION_DEFAULTS.resendMs)
       }
     }
     if (now % TICK_MS === 0) sender.tick(now)

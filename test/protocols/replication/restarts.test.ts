@@ -5,27 +5,27 @@
 
 import { expect, test } from 'vitest'
 import type { Process } from '../../../sim/replication/process.ts'
-import { FormerLists } from '../../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../../src/protocols/replication/former-lists.ts'
 import type { ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
 import type { RangeReplica } from '../../../src/protocols/replication/range/range-replica.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
-import { Bed } from './bed.ts'
+import { ReplicationFixture } from './bed.ts'
 
-function processOf(bed: Bed, store: string): Process {
+function processOf(bed: ReplicationFixture, store: string): Process {
   const { process } = bed.site(store)
   if (process === undefined) throw new Error(`${store} is up`)
   return process
 }
 
-function replicaOf(bed: Bed, store: string): RangeReplica {
+function replicaOf(bed: ReplicationFixture, store: string): RangeReplica {
   const replica = processOf(bed, store).replication.replica(0)
   if (replica === undefined) throw new Error(`${store} does not hold the range`)
   return replica
 }
 
 /** Restarts the first replica after the second has taken over. The second learns of it only when `hears` is called. */
-function withRestart(): { bed: Bed; names: [string, string, string]; hears: () => void } {
-  const bed = new Bed()
+function withRestart(): { bed: ReplicationFixture; names: [string, string, string]; hears: () => void } {
+  const bed = new ReplicationFixture()
   const names = [...bed.list()] as [string, string, string]
   const [a, b] = names
   bed.crash(a)
@@ -56,7 +56,7 @@ test('trace 53: a restarted member waits until the interim owner releases the ra
   bed.pass(2500)
   // C has responded, so A has every acknowledged change.
   const { round } = replicaOf(bed, a)
-  expect([...(round?.answers.keys() ?? [])]).toEqual([c])
+  expect([...(round?.responses.keys() ?? [])]).toEqual([c])
   expect(bed.role(a)).toBe('activating')
   expect(bed.armed()).toEqual([b])
   hears()
@@ -83,7 +83,7 @@ test('trace 53: the wait for an unreachable owner ends after the startup timeout
 
 test('a member that has seen another owner since its start skips the startup wait', () => {
   for (const hasSeen of [true, false]) {
-    const bed = new Bed({}, { unsureAfterStartMs: 10_000 })
+    const bed = new ReplicationFixture({}, { unsureAfterStartMs: 10_000 })
     const [a, b, c] = [...bed.list()] as [string, string, string]
     bed.crash(c)
     bed.pass(2000)
@@ -110,16 +110,17 @@ test('trace 54: an activating member does not deny ownership, and a temporary ow
   bed.pass(300)
   expect(bed.role(a)).toBe('activating')
   const disowns: string[] = []
-  bed.world.saw = (from, _to, { type }: ReplicationMessage) => void (type === 'disown' && disowns.push(from))
+  bed.world.onSend = (from, _to, { type }: ReplicationMessage) =>
+    void (type === 'disown' && disowns.push(from))
   const viewId = processOf(bed, a).replication.view.id
   processOf(bed, a).receive(c, { type: 'overdue', range: 0, id: 'task', viewId })
   expect(disowns).toEqual([])
   const standIn = replicaOf(bed, c)
-  standIn.standIn = true
-  standIn.settle(bed.world.agenda.now)
+  standIn.isTemporaryOwner = true
+  standIn.updateRole(bed.world.agenda.now)
   hears()
   bed.pass(500)
-  expect([standIn.standIn, standIn.role]).toEqual([false, 'replica'])
+  expect([standIn.isTemporaryOwner, standIn.role]).toEqual([false, 'replica'])
   expect(bed.armed()).toEqual([a])
 })
 
@@ -142,7 +143,7 @@ test("trace 54: a member's release is void once it claims ownership", () => {
 // Trace 55 (rule 4). A is suspended just after a restart. On resuming, its timers fire first. It must not time out and
 // become an unconfirmed owner while the responses are still queued.
 test('trace 55: suspended time does not count toward the activation timeout', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b] = [...bed.list()] as [string, string, string]
   bed.crash(a)
   bed.pass(2000)
@@ -172,7 +173,7 @@ test('trace 74: an owner activates again after a long suspension, but not after 
     [1000, false],
     [5000, true],
   ] as const) {
-    const bed = new Bed()
+    const bed = new ReplicationFixture()
     const [a] = [...bed.list()] as [string, string, string]
     const process = processOf(bed, a)
     const { tick } = process
@@ -189,7 +190,7 @@ test('trace 74: an owner activates again after a long suspension, but not after 
 
 test('a resumed owner waits until it reaches a peer or knows that it is isolated', () => {
   for (const isAlone of [false, true]) {
-    const bed = new Bed({}, { unsureAfterMs: 100, unsureAfterStartMs: 100 })
+    const bed = new ReplicationFixture({}, { unsureAfterMs: 100, unsureAfterStartMs: 100 })
     const [a, ...others] = [...bed.list()] as [string, string, string]
     const process = processOf(bed, a)
     const { tick } = process
@@ -210,7 +211,7 @@ test('a resumed owner waits until it reaches a peer or knows that it is isolated
 })
 
 test('trace 74: a handover queued during a suspension is ignored on resume', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b] = [...bed.list()] as [string, string, string]
   const process = processOf(bed, b)
   const { tick, receive } = process
@@ -233,7 +234,7 @@ test('trace 74: a handover queued during a suspension is ignored on resume', () 
 
 test('trace 74: a resumed owner activates again even if all peers were down, unless it has no peers', () => {
   for (const stores of [3, 1]) {
-    const bed = new Bed({ stores })
+    const bed = new ReplicationFixture({ stores })
     const [a, ...others] = [...bed.list()] as [string, ...string[]]
     for (const store of others) bed.crash(store)
     bed.pass(3000)
@@ -252,7 +253,7 @@ test('trace 74: a resumed owner activates again even if all peers were down, unl
 // Trace 56 (rule 4). A new member's activation times out during a copy. Taking over could restart finished runs,
 // because the version vector is merged only after the last chunk.
 test('trace 56: a new member does not take ownership during a copy', () => {
-  const bed = new Bed({ stores: 4 })
+  const bed = new ReplicationFixture({ stores: 4 })
   const [a, , c] = [...bed.list()] as [string, string, string]
   const spare = bed.world.upSites().find(({ disk }) => !bed.list().includes(disk.store))?.disk.store as string
   for (let i = 0; i < 40; i++) bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
@@ -260,8 +261,8 @@ test('trace 56: a new member does not take ownership during a copy', () => {
   bed.crash(c)
   for (let i = 0; i < 300 && !bed.list().includes(spare); i++) bed.pass(20)
   const replica = replicaOf(bed, spare)
-  for (let i = 0; i < 300 && !replica.activeCopies.isComing; i++) bed.pass(1)
-  expect(replica.activeCopies.isComing).toBe(true)
+  for (let i = 0; i < 300 && !replica.activeCopies.isReceivingRange; i++) bed.pass(1)
+  expect(replica.activeCopies.isReceivingRange).toBe(true)
   // No other member is live, which would normally allow an immediate takeover.
   for (const store of bed.list()) if (store !== spare) bed.site(store).process?.crash(0)
   const { replication } = processOf(bed, spare)
@@ -276,7 +277,7 @@ test('trace 56: a new member does not take ownership during a copy', () => {
     roster: () => list,
     goneSince: () => undefined,
   })
-  expect([replica.role, replica.activeCopies.isComing]).toEqual(['activating', true])
+  expect([replica.role, replica.activeCopies.isReceivingRange]).toEqual(['activating', true])
   // The copy times out, and the isolated member then takes ownership.
   bed.pass(bed.world.protocol.copy.patienceMs + bed.world.protocol.unsureAfterMs + 500)
   expect(replica.role).toBe('owner')
@@ -285,7 +286,7 @@ test('trace 56: a new member does not take ownership during a copy', () => {
 // Trace 58 (rule 4). The replicas are live and connected, but take over 30 s to respond to a new member. If that member
 // took over without their data, it could repeat completed runs.
 test('trace 58: a new member without data waits longer for slow but live replicas', () => {
-  const bed = new Bed({ ranges: 16 })
+  const bed = new ReplicationFixture({ ranges: 16 })
   const [founder] = bed.world.upSites()
   if (founder === undefined) throw new Error('one is up')
   const { process, disk } = bed.world.admit(founder)
@@ -298,7 +299,7 @@ test('trace 58: a new member without data waits longer for slow but live replica
   expect(first.length).toBeGreaterThan(0)
   for (const replica of first) {
     for (const other of replica.list) if (other !== disk.store) replica.peer(other).resetProgress()
-    replica.settle(bed.world.agenda.now)
+    replica.updateRole(bed.world.agenda.now)
   }
   const { unsureWhenActsMs, unsureWhenNewMs, unsureAfterStartMs } = bed.world.protocol
   bed.pass(unsureWhenActsMs + unsureAfterStartMs + 500)
@@ -311,7 +312,7 @@ test('trace 58: a new member without data waits longer for slow but live replica
 // Trace 59 (rule 4). Six members join at once, and three of them form a replica set. None knows of the former set.
 // Their empty responses must not confirm an owner, because the original members hold the data.
 test('trace 59: a set of only new members has no confirmed owner until former replicas respond', () => {
-  const bed = new Bed({ ranges: 16 })
+  const bed = new ReplicationFixture({ ranges: 16 })
   const founders = bed.world.upSites()
   const [founder] = founders
   if (founder === undefined) throw new Error('one is up')
@@ -365,12 +366,12 @@ test("trace 67: a response that reports a release includes the owner's final wri
     disarm.call(process, range)
   }
   const answers: boolean[] = []
-  bed.world.saw = (from, _to, message: ReplicationMessage) => {
+  bed.world.onSend = (from, _to, message: ReplicationMessage) => {
     if (from !== b || message.type !== 'tail' || message.kind !== 'answer' || message.active) return
     answers.push(message.vector.contains(last))
   }
   // The query has arrived, and the sync for its response is in flight.
-  const { viewId, vector, lists } = { viewId: '', vector: VersionVector.EMPTY, lists: FormerLists.NONE }
+  const { viewId, vector, lists } = { viewId: '', vector: VersionVector.EMPTY, lists: FormerReplicaSets.NONE }
   const question = { type: 'tail', kind: 'ask', range: 0, number: 7, viewId, vector, lists } as const
   replica.receive(a, { ...question, knowsAllLists: false, ready: true, active: false, durable: true }, 0)
   process.replication.flush()
@@ -431,7 +432,7 @@ test('trace 72: the successor also waits if the release preceded its activation'
 // Trace 70 (rule 13). A hands its range to B, but B's confirmation is late. If A resumed ownership after the 2 s
 // timeout, both would run the due tasks.
 test.each(['activate', 'activated'])('trace 70: a handover never produces two owners if %s is lost', lost => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a] = bed.list() as [string, string, string]
   bed.pass(1000)
   const send = bed.world.network.send.bind(bed.world.network)
@@ -453,7 +454,7 @@ test.each(['activate', 'activated'])('trace 70: a handover never produces two ow
 test.each(['nothing', 'activate', 'activated'])(
   'a member whose clock recovers during a handover regains its range if %s is lost',
   lost => {
-    const bed = new Bed()
+    const bed = new ReplicationFixture()
     const [a] = bed.list() as [string, string, string]
     bed.pass(1000)
     const send = bed.world.network.send.bind(bed.world.network)

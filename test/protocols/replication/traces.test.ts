@@ -6,20 +6,20 @@
 import { describe, expect, test } from 'vitest'
 import { check } from '../../../sim/replication/checkers.ts'
 import { Disk, statesOf } from '../../../sim/replication/disk.ts'
-import { FormerLists } from '../../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../../src/protocols/replication/former-lists.ts'
 import type { ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
-import { answersNeeded } from '../../../src/protocols/replication/range/quorum-round.ts'
+import { responsesNeeded } from '../../../src/protocols/replication/range/quorum-round.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
-import { Bed } from './bed.ts'
+import { ReplicationFixture } from './bed.ts'
 
 /** Returns the three replicas in ownership order. */
-function stores(bed: Bed): [string, string, string] {
+function stores(bed: ReplicationFixture): [string, string, string] {
   return [...bed.list()] as [string, string, string]
 }
 
 describe('trace 1: the owner dies', () => {
   test('the successor recovers creations and cancellations from the third replica', () => {
-    const bed = new Bed()
+    const bed = new ReplicationFixture()
     const [a, b, c] = stores(bed)
     // Only A and C receive the changes.
     bed.cut([b], [a, c])
@@ -38,7 +38,7 @@ describe('trace 1: the owner dies', () => {
 })
 
 test('trace 2: a restarted member uses a new actor, so the dot of an unsynced change is not reused', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b] = stores(bed)
   bed.site(a).slowUntil = Number.POSITIVE_INFINITY
   bed.world.clients.call('create', 'one', a, { at: bed.inMs(60_000) })
@@ -53,13 +53,13 @@ test('trace 2: a restarted member uses a new actor, so the dot of an unsynced ch
   bed.pass(2500)
   bed.answered(bed.world.clients.call('create', 'two', a, { at: bed.inMs(60_000) }))
   bed.pass(1000)
-  expect(bed.world.history.broken).toEqual([])
+  expect(bed.world.history.violations).toEqual([])
   expect(bed.holders('one')).toEqual([...bed.list()].sort())
   expect(bed.holders('two')).toEqual([...bed.list()].sort())
 })
 
 test('trace 3: an isolated owner acknowledges nothing', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = stores(bed)
   bed.cut([a], [b, c])
   bed.pass(3000)
@@ -72,7 +72,7 @@ test('trace 3: an isolated owner acknowledges nothing', () => {
 })
 
 test('trace 4: the writes of two owners are merged after a partition', () => {
-  const bed = new Bed({ stores: 4 })
+  const bed = new ReplicationFixture({ stores: 4 })
   const [a, b, c] = stores(bed)
   const others = bed.world.upSites().map(({ disk }) => disk.store)
   bed.cut(
@@ -91,7 +91,7 @@ test('trace 4: the writes of two owners are merged after a partition', () => {
 })
 
 test('trace 5: a returning replica does not resurrect a finished task', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(700) }))
   bed.pass(100)
@@ -111,13 +111,13 @@ describe('trace 6: deleting a range', () => {
     const disk = new Disk('s')
     const vector = VersionVector.from([{ actor: 0, n: 1 }])
     const list = ['s']
-    const state = { vector, lists: FormerLists.NONE, list, quorum: 1, ready: true }
+    const state = { vector, lists: FormerReplicaSets.NONE, list, quorum: 1, ready: true }
     disk.entries.push({ kind: 'state', range: 0, state }, { kind: 'delete-state', range: 0 })
     expect(statesOf(disk.entries).size).toBe(0)
   })
 
   test('a former replica deletes the version vector before the records', () => {
-    const bed = new Bed({ stores: 4 })
+    const bed = new ReplicationFixture({ stores: 4 })
     const [a, b, c] = stores(bed)
     const spare = bed.world
       .upSites()
@@ -146,7 +146,7 @@ describe('trace 6: deleting a range', () => {
 })
 
 test('trace 7: a range keeps running tasks while a new member copies it', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a] = stores(bed)
   for (let i = 0; i < 30; i++) bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
   bed.pass(500)
@@ -166,7 +166,7 @@ test('trace 7: a range keeps running tasks while a new member copies it', () => 
 })
 
 test('trace 8: after a power failure, a member waits for its peers before starting runs', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(400) }))
   bed.pass(1000)
@@ -183,7 +183,7 @@ test('trace 8: after a power failure, a member waits for its peers before starti
 })
 
 test('trace 9: an occurrence still runs when replicas each consider another the owner', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(800) }))
   bed.pass(50)
@@ -195,7 +195,7 @@ test('trace 9: an occurrence still runs when replicas each consider another the 
     if (store === a) replica.handedOver = true
     else replica.peer(a).ready = true
   }
-  bed.world.saw = () => undefined
+  bed.world.onSend = () => undefined
   const send = bed.world.network.send.bind(bed.world.network)
   // Drop the messages that would correct this.
   bed.world.network.send = (from, to, message: ReplicationMessage) => {
@@ -203,14 +203,14 @@ test('trace 9: an occurrence still runs when replicas each consider another the 
     if (from === a && (type === 'digest' || type === 'tail')) return
     send(from, to, message)
   }
-  replicaOf(a)?.settle(bed.world.agenda.now)
+  replicaOf(a)?.updateRole(bed.world.agenda.now)
   expect(bed.armed()).toEqual([])
   bed.pass(5000)
   expect(bed.starts('task').length).toBeGreaterThan(0)
 })
 
 test('trace 10: reusing a completed ID creates a higher generation, even after the record is dropped', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { madeAt: bed.inMs(5000) }))
   bed.pass(2500)
@@ -225,15 +225,15 @@ test('trace 10: reusing a completed ID creates a higher generation, even after t
 })
 
 test('trace 11: a retried request is deduplicated after its task has finished and been dropped', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b] = stores(bed)
-  bed.world.clients.lostOf = 1
+  bed.world.clients.responseLossRate = 1
   const op = bed.world.clients.call('create', 'task', a)
   bed.pass(3000)
   expect(bed.site(a).process?.records.get(0, 'task')).toBeUndefined()
   bed.crash(a)
   bed.pass(3000)
-  bed.world.clients.lostOf = 0
+  bed.world.clients.responseLossRate = 0
   expect(bed.answered(op).outcome).toBe('done')
   bed.pass(500)
   expect(bed.armed()).toEqual([b])
@@ -241,7 +241,7 @@ test('trace 11: a retried request is deduplicated after its task has finished an
 })
 
 test('trace 12: the same id at two owners is one task', () => {
-  const bed = new Bed({ stores: 4 })
+  const bed = new ReplicationFixture({ stores: 4 })
   const [a, b, c] = stores(bed)
   const others = bed.world.upSites().map(({ disk }) => disk.store)
   bed.cut(
@@ -265,7 +265,7 @@ test('trace 12: the same id at two owners is one task', () => {
 })
 
 test('trace 25: a chunk that arrives after range deletion is ignored', () => {
-  const bed = new Bed({ stores: 4 })
+  const bed = new ReplicationFixture({ stores: 4 })
   const [a, b, c] = stores(bed)
   const spare = bed.world
     .upSites()
@@ -294,7 +294,7 @@ test('trace 25: a chunk that arrives after range deletion is ignored', () => {
 })
 
 test('trace 26: finishing the loser of two concurrent replacements does not end the winner', () => {
-  const bed = new Bed({ stores: 4 })
+  const bed = new ReplicationFixture({ stores: 4 })
   const [a, b] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
   bed.pass(500)
@@ -316,7 +316,7 @@ test('trace 26: finishing the loser of two concurrent replacements does not end 
 })
 
 test('trace 27: a restored disk image joins as a new member without losing or repeating runs', () => {
-  const bed = new Bed({ stores: 4 })
+  const bed = new ReplicationFixture({ stores: 4 })
   const [a, b] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'one', a, { at: bed.inMs(9000) }))
   const image = bed.site(a).disk.image()
@@ -328,11 +328,11 @@ test('trace 27: a restored disk image joins as a new member without losing or re
   bed.answered(bed.world.clients.call('create', 'three', b, { at: bed.inMs(5000) }))
   bed.pass(9000)
   for (const id of ['one', 'two', 'three']) expect(bed.starts(id)).toHaveLength(1)
-  expect(bed.world.history.broken).toEqual([])
+  expect(bed.world.history.violations).toEqual([])
 })
 
 test('trace 28: a duplicate request is acknowledged only once its change is replicated', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = stores(bed)
   bed.cut([a], [b, c])
   const op = bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) })
@@ -353,17 +353,17 @@ test('trace 28: a duplicate request is acknowledged only once its change is repl
 })
 
 test('trace 29: a cancellation is final only when every replica has it', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
   bed.pass(300)
   bed.cut([c], [a, b])
   const cancel = bed.answered(bed.world.clients.call('cancel', 'task', a))
   bed.pass(3500)
-  expect([cancel.outcome, cancel.firmAt]).toEqual(['done', Number.NaN])
+  expect([cancel.outcome, cancel.fullyReplicatedAt]).toEqual(['done', Number.NaN])
   bed.heal()
   bed.pass(3000)
-  expect(cancel.firmAt).toBeGreaterThan(cancel.answeredAt)
+  expect(cancel.fullyReplicatedAt).toBeGreaterThan(cancel.answeredAt)
 })
 
 // The explorer found the following traces.
@@ -371,7 +371,7 @@ test('trace 29: a cancellation is final only when every replica has it', () => {
 // Trace 30 (rule 9). A and B create the same task during a partition, and A cancels it. All replicas confirm the
 // cancellation before A receives B's creation. If A dropped the record now, that creation would resurrect the task.
 test("trace 30: a finished record is kept until the other replicas' changes have arrived", () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = stores(bed)
   bed.world.clients.retryMs = Number.POSITIVE_INFINITY
   bed.cut([a], [b, c])
@@ -397,7 +397,7 @@ test("trace 30: a finished record is kept until the other replicas' changes have
 // Trace 31 (rule 2). C misses A's creation, and the next owner B cancels the task. If C applied the cancellation first,
 // it would have no effect and the late creation would survive.
 test('trace 31: a cancellation that arrives before the creation is not lost', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a, b, c] = stores(bed)
   const send = bed.world.network.send.bind(bed.world.network)
   // C receives none of A's writes.
@@ -419,17 +419,17 @@ test('trace 31: a cancellation that arrives before the creation is not lost', ()
 test('trace 32: a former replica set keeps its original write quorum', () => {
   const three = ['a', 'b', 'c']
   // The replication factor is 5, but the roster had only three members, so two formed a quorum.
-  const lists = FormerLists.NONE.add(three, 2, 1000)
-  expect(lists.open.map(answersNeeded)).toEqual([2])
-  expect(answersNeeded({ members: three, quorum: 3 })).toBe(1)
+  const lists = FormerReplicaSets.NONE.add(three, 2, 1000)
+  expect(lists.open.map(responsesNeeded)).toEqual([2])
+  expect(responsesNeeded({ members: three, quorum: 3 })).toBe(1)
   // A merge keeps the smaller write quorum, which requires more responses.
-  expect(FormerLists.NONE.add(three, 3, 2000).join(lists).open.map(answersNeeded)).toEqual([2])
+  expect(FormerReplicaSets.NONE.add(three, 3, 2000).join(lists).open.map(responsesNeeded)).toEqual([2])
 })
 
 // Trace 37. A member without data enters a replica set while all previous replicas are unreachable. It has no former
 // set on disk, so it must take that set from the previous view.
 test('trace 37: a member without data still queries the former replica set', () => {
-  const bed = new Bed({ stores: 5 })
+  const bed = new ReplicationFixture({ stores: 5 })
   const [a, b, c] = stores(bed)
   const others = bed.world
     .upSites()
@@ -452,7 +452,7 @@ test('trace 37: a member without data still queries the former replica set', () 
 // Trace 38 (rule 2). An unconfirmed owner changes a copied record before it has the copy's version vector. The change
 // must list the record's dots as dependencies, or replicas could apply it before they have the record.
 test("trace 38: a change to a copied record depends on that record's earlier changes", () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [a] = stores(bed)
   const replica = bed.site(a).process?.replication.replica(0)
   if (replica === undefined) throw new Error('it is in the list')
@@ -460,14 +460,14 @@ test("trace 38: a change to a copied record depends on that record's earlier cha
   const foreign = bed.world.actors.learn(Uint8Array.of(9, 9, 9, 9, 9, 9, 9, 9))
   const has = replica.applied
   replica.wrote(new Uint8Array(1), [{ actor: foreign, n: 4 }])
-  const [entry] = replica.log.lacking(replica.applied, has, 1000) ?? []
+  const [entry] = replica.log.missingBatches(replica.applied, has, 1000) ?? []
   expect(entry?.after).toContainEqual({ actor: foreign, n: 4 })
 })
 
 // Trace 42. A new view reorders a replica set without changing its members. If a replica kept the old order, each could
 // consider another the owner.
 test('trace 42: reordering a replica set changes the owner on every member', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const before = bed.list()
   for (const { process } of bed.world.upSites()) {
     const view = process?.replication.view
@@ -488,7 +488,7 @@ test('trace 42: reordering a replica set changes the owner on every member', () 
 // Trace 43. Several members stop gracefully at once. Each handover to another stopping member would restart the
 // attempts, until a task had none left.
 test('trace 43: two stopping members hand the range to the remaining replica', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [first, second, third] = bed.list() as [string, string, string]
   for (const store of [first, second]) bed.site(store).process?.replication.handOver()
   for (let i = 0; i < 40; i++) {
@@ -501,7 +501,7 @@ test('trace 43: two stopping members hand the range to the remaining replica', (
 // Trace 44. A range passes through many replica sets during bootstrap. If former replicas were sent changes, they would
 // store, hand over and delete the range in an endless loop.
 test('trace 44: a member outside the replica set gets a response but no changes', () => {
-  const bed = new Bed({ stores: 4, replicas: 2 })
+  const bed = new ReplicationFixture({ stores: 4, replicas: 2 })
   const [a, b] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'a', a, { at: bed.inMs(60_000) }))
   const other = bed.world
@@ -519,7 +519,7 @@ test('trace 44: a member outside the replica set gets a response but no changes'
   const viewId = process?.replication.view.id ?? ''
   process?.receive(other, {
     ...{ type: 'tail', range: 0, kind: 'ask', number: 1, viewId, vector: VersionVector.EMPTY },
-    ...{ lists: FormerLists.NONE, knowsAllLists: false, ready: false, active: false, durable: true },
+    ...{ lists: FormerReplicaSets.NONE, knowsAllLists: false, ready: false, active: false, durable: true },
   })
   bed.pass(1000)
   // Sending changes would make that member hold the range and delete it again.
@@ -530,14 +530,14 @@ test('trace 44: a member outside the replica set gets a response but no changes'
 // Trace 45. A second replica set acknowledges a cancellation and is then partitioned. A third set takes over without
 // having seen the second. Its owner must learn of the second set from its peers' tails.
 test('trace 45: a new owner learns of intermediate replica sets from its peers', () => {
-  const bed = new Bed({ stores: 6, replicas: 2 })
+  const bed = new ReplicationFixture({ stores: 6, replicas: 2 })
   const [a, b] = stores(bed)
   const [c, d, e, f] = bed.world
     .upSites()
     .map(({ disk }) => disk.store)
     .filter(store => store !== a && store !== b) as [string, string, string, string]
   const processOf = (store: string) =>
-    bed.site(store).process as NonNullable<ReturnType<Bed['site']>['process']>
+    bed.site(store).process as NonNullable<ReturnType<ReplicationFixture['site']>['process']>
   for (const store of [a, b, c, d, e, f]) processOf(store).viewChanged = () => undefined
   const see = (
     seeing: readonly string[],
@@ -573,7 +573,7 @@ test('trace 45: a new owner learns of intermediate replica sets from its peers',
 // already passed that ID, and its version vector covers the task's end. Applying the creation would leave the task on
 // this member forever.
 test('trace 46: an old creation received during a copy does not resurrect a finished task', () => {
-  const bed = new Bed({ stores: 4, replicas: 2 })
+  const bed = new ReplicationFixture({ stores: 4, replicas: 2 })
   const [a, b] = stores(bed)
   const other = bed.world
     .upSites()
@@ -612,7 +612,7 @@ test('trace 46: an old creation received during a copy does not resurrect a fini
 })
 
 test('awaiting an acknowledgement for a range that the member lacks neither resolves nor throws', () => {
-  const bed = new Bed({ stores: 4 })
+  const bed = new ReplicationFixture({ stores: 4 })
   bed.pass(1000)
   const outside = bed.world.upSites().find(({ process }) => process?.replication.replica(0) === undefined)
   const told: number[] = []

@@ -40,7 +40,7 @@ test('within() covers the intersection of two vectors', () => {
   fc.assert(
     fc.property(vector, vector, (a, b) => {
       const theirs = new Set(setOf(b))
-      expect(setOf(a.within(b))).toEqual(setOf(a).filter(each => theirs.has(each)))
+      expect(setOf(a.intersect(b))).toEqual(setOf(a).filter(each => theirs.has(each)))
     }),
     runs(1000),
   )
@@ -64,7 +64,7 @@ test('meet() covers the common prefix without holes', () => {
     fc.property(fc.array(vector, { minLength: 1, maxLength: 4 }), all => {
       const meet = VersionVector.meet(all)
       for (const { actor, n } of ALL)
-        expect(meet.covers(actor, n)).toBe(all.every(each => each.cleanOf(actor) >= n))
+        expect(meet.covers(actor, n)).toBe(all.every(each => each.contiguousOf(actor) >= n))
     }),
     runs(500),
   )
@@ -92,7 +92,7 @@ test("advance() rejects a gap in an actor's sequence", () => {
   expect(() => one.advance(4, 3)).toThrow('invariant')
   expect(() => one.advance(5, 2)).toThrow('invariant')
   expect(one.advance(4, 2).of(4)).toBe(2)
-  expect(one.withHole(4, 2).cleanOf(4)).toBe(1)
+  expect(one.withHole(4, 2).contiguousOf(4)).toBe(1)
 })
 
 test('adding a single change does not cover the missing changes before it', () => {
@@ -100,7 +100,7 @@ test('adding a single change does not cover the missing changes before it', () =
     fc.property(vector, fc.nat(ACTORS - 1), fc.integer({ min: 1, max: N_MAX }), (each, actor, n) => {
       if (each.of(actor) >= n) return
       const before = setOf(each)
-      expect(new Set(setOf(each.withAlone(actor, n)))).toEqual(new Set([...before, `${actor} ${n}`]))
+      expect(new Set(setOf(each.withSingleChange(actor, n)))).toEqual(new Set([...before, `${actor} ${n}`]))
     }),
     runs(500),
   )

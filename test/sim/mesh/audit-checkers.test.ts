@@ -13,7 +13,7 @@ import {
 import type { Job } from '../../../sim/mesh/audit/jobs.ts'
 import { AUDIT_CHECKERS } from '../../../sim/mesh/checkers/audit.ts'
 import { keys } from '../../../sim/mesh/checkers/keys.ts'
-import { misdelivered } from '../../../sim/mesh/checkers/steps.ts'
+import { checkMessageDelivery } from '../../../sim/mesh/checkers/steps.ts'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
 import { planMesh } from '../../../sim/mesh/planner.ts'
 import type { MeshOp } from '../../../sim/mesh/tasks/mesh-op.ts'
@@ -48,7 +48,7 @@ beforeEach(() => {
   history.tasks = tasks
   history.endedAt = 300_000
   // The partition must excuse nothing.
-  history.strikes.push({ fault: 'halves', from: 0, to: 200_000, nodes: [0], others: [1, 2] })
+  history.injectedFaults.push({ fault: 'halves', from: 0, to: 200_000, nodes: [0], others: [1, 2] })
 })
 
 function failing(): string[] {
@@ -174,7 +174,7 @@ function opAt(sentAt: number, code: string): MeshOp {
 }
 
 test('a strict key admits a second run only after its keyTtl', () => {
-  const story = tasks.story('key', true)
+  const story = tasks.taskLog('key', true)
   const spec = specOf('key', { keyTtlMs: 20_000, policy: { guarantee: 'exactly-once' } }, 0)
   story.ops.push({ ...opAt(0, 'created'), spec })
   const version: Attempt['version'] = story.ops[0]
@@ -194,7 +194,7 @@ test('messages arrive once and in order, and only an unacknowledged message may 
     op: opAt(100 * value, code),
   }))
   const check = (...values: number[]) =>
-    misdelivered(
+    checkMessageDelivery(
       sent,
       values.map(value => ['news', value]),
     )

@@ -4,9 +4,9 @@ import { describe, expect, test } from 'vitest'
 import { boots } from '../../../sim/mesh/checkers/boots.ts'
 import type { MeshChecker } from '../../../sim/mesh/checkers/checker.ts'
 import { falseAlarm } from '../../../sim/mesh/checkers/false-alarm.ts'
-import { founding } from '../../../sim/mesh/checkers/founding.ts'
+import { singleBootstrap } from '../../../sim/mesh/checkers/founding.ts'
 import { oneView } from '../../../sim/mesh/checkers/one-view.ts'
-import { quiet } from '../../../sim/mesh/checkers/quiet.ts'
+import { noLeakedTimers } from '../../../sim/mesh/checkers/quiet.ts'
 import { viewIds } from '../../../sim/mesh/checkers/view-ids.ts'
 import { type Alarm, MeshHistory, type StoreStart } from '../../../sim/mesh/history.ts'
 import { type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
@@ -18,7 +18,7 @@ const CROWDED: MeshPlan = { ...PLAN, isCrowded: true }
 
 function judged(checker: MeshChecker, fill: (history: MeshHistory) => void, plan = PLAN): string[] {
   const history = new MeshHistory(new VirtualClock())
-  Object.assign(history, { healedAt: 1000, agreedAt: 2000, restsAt: 5000, endedAt: 9000 })
+  Object.assign(history, { healedAt: 1000, agreedAt: 2000, stableFrom: 5000, endedAt: 9000 })
   fill(history)
   const found: string[] = []
   checker.check(history, plan, text => found.push(text))
@@ -111,9 +111,9 @@ describe('founding', () => {
       founded(history, 1, 'm')
       sees(history, 5, 1, view('1', ['a', 1, 'live']))
     }
-    expect(judged(founding, one)).toEqual([])
+    expect(judged(singleBootstrap, one)).toEqual([])
     expect(
-      judged(founding, history => {
+      judged(singleBootstrap, history => {
         one(history)
         founded(history, 2, 'n')
       }),
@@ -121,7 +121,7 @@ describe('founding', () => {
   })
 
   test('rejects a view of a mesh that was never bootstrapped', () => {
-    const found = judged(founding, history => {
+    const found = judged(singleBootstrap, history => {
       founded(history, 0, 'n')
       sees(history, 5, 1, view('1', ['a', 1, 'live']))
     })
@@ -146,7 +146,7 @@ describe('boots', () => {
     const ended = (at: number, fault?: 'disk-full' | 'busy-machine') =>
       judged(boots, history => {
         if (fault !== undefined)
-          history.strikes.push({ fault, nodes: [0], others: [], from: 1500, to: 3000 } as never)
+          history.injectedFaults.push({ fault, nodes: [0], others: [], from: 1500, to: 3000 } as never)
         history.starts.push(start(0, 'a', 1, 0))
         sees(history, 2000, 0, view('1', ['b', 2, 'live']))
         history.ends.push({ at, node: 0 })
@@ -166,7 +166,7 @@ describe('boots', () => {
       if (how !== 'known to nobody') sees(history, 15, 1, view('0', ['a', 2, 'live']))
       history.starts.push(start(0, 'a', 2, 20, 2))
       if (how === 'noticed') {
-        history.refusals.push({ at: 25, node: 0, store: 'a' as StoreId, code: 'ROLLED_BACK' })
+        history.rejections.push({ at: 25, node: 0, store: 'a' as StoreId, code: 'ROLLED_BACK' })
         history.starts.push(start(0, 'b', 3, 30))
       }
       sees(history, 40, 1, view('1', ['a', 2, how === 'noticed' ? 'away' : 'live']))
@@ -189,9 +189,9 @@ describe('view-ids', () => {
 })
 
 test('the quiet checker fails on leaked timers', () => {
-  expect(judged(quiet, () => {})).toEqual([])
+  expect(judged(noLeakedTimers, () => {})).toEqual([])
   const fill = (history: MeshHistory): void => {
     history.timersLeft = 2
   }
-  expect(judged(quiet, fill)).toHaveLength(1)
+  expect(judged(noLeakedTimers, fill)).toHaveLength(1)
 })

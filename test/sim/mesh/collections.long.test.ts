@@ -1,7 +1,7 @@
 /** Tests how checkers measure an engine's collections, including private fields. */
 
 import { expect, test } from 'vitest'
-import { collectionsOf } from '../../../sim/mesh/collections.ts'
+import { measureCollections } from '../../../sim/mesh/collections.ts'
 
 class Part {
   readonly #names = new Set(['a', 'b'])
@@ -25,8 +25,8 @@ class Whole {
   }
 }
 
-test('collectionsOf counts entries by class and field and skips excluded objects', () => {
-  const found = collectionsOf(new Whole(), each => each instanceof Foreign)
+test('measureCollections counts entries by class and field and skips excluded objects', () => {
+  const found = measureCollections(new Whole(), each => each instanceof Foreign)
   expect(Object.fromEntries(found)).toEqual({
     'Whole.#parts': 2,
     'Part.#names': 4,
@@ -35,8 +35,8 @@ test('collectionsOf counts entries by class and field and skips excluded objects
   })
 })
 
-test('collectionsOf leaks no globals', () => {
+test('measureCollections leaks no globals', () => {
   const before = Object.keys(globalThis)
-  collectionsOf(new Whole(), () => false)
+  measureCollections(new Whole(), () => false)
   expect(Object.keys(globalThis)).toEqual(before)
 })

@@ -8,7 +8,7 @@ import { MeshHistory } from '../../../sim/mesh/history.ts'
 import { planMesh } from '../../../sim/mesh/planner.ts'
 import { TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
 import { backfill, freeze, skip, when } from '../../../sim/mesh/timing/timing-checkers.ts'
-import { type TimedEntry, TimingHistory } from '../../../sim/mesh/timing/timing-history.ts'
+import { type TimedInvocation, TimingHistory } from '../../../sim/mesh/timing/timing-history.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import type { StoreId } from '../../../src/protocols/membership/view.ts'
 
@@ -26,7 +26,7 @@ beforeEach(() => {
   tasks.flow = new FlowHistory(() => 0)
   history.tasks = tasks
   history.endedAt = 100_000
-  history.strikes.push({ fault: 'isolate', nodes: [0], others: [], from: 10_000, to: 30_000 })
+  history.injectedFaults.push({ fault: 'isolate', nodes: [0], others: [], from: 10_000, to: 30_000 })
 })
 
 function failures(checker: MeshChecker, wanted = 'safety'): string[] {
@@ -35,7 +35,7 @@ function failures(checker: MeshChecker, wanted = 'safety'): string[] {
   return found
 }
 
-function ran(task: string, at: number, changes: Partial<TimedEntry> = {}): void {
+function ran(task: string, at: number, changes: Partial<TimedInvocation> = {}): void {
   const { instant = at } = changes
   timing.entries.push({
     task,
@@ -88,8 +88,8 @@ test.each([
   [0, 0],
   [1, 1],
 ])('an old disk excuses a start in a freeze only in a partition: node %d', (node, count) => {
-  timing.stillnesses.push({ from: 5000, to: 40_000 })
-  history.strikes.push({ fault: 'rollback', nodes: [node], others: [], from: 1000, to: 12_000 })
+  timing.freezes.push({ from: 5000, to: 40_000 })
+  history.injectedFaults.push({ fault: 'rollback', nodes: [node], others: [], from: 1000, to: 12_000 })
   ran('a', 15_000, { node })
   expect(failures(freeze)).toHaveLength(count)
 })

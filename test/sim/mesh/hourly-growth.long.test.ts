@@ -1,15 +1,15 @@
 /** Tests the detection of hour-to-hour memory growth on constructed histories. */
 
 import { expect, test } from 'vitest'
-import { hourlyGrowth, longLives } from '../../../sim/mesh/checkers/hourly-growth.ts'
+import { findLeaks, longLivedProcesses } from '../../../sim/mesh/checkers/hourly-growth.ts'
 import { limits } from '../../../sim/mesh/checkers/limits.ts'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
 import { planMesh } from '../../../sim/mesh/planner.ts'
-import { type Hour, TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
+import { type HourlySample, TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 
 /** Builds hourly entry counts for n1. `boots` defaults to the first boot, and zero counts are omitted. */
-function held(name: string, counts: readonly number[], boots: readonly number[] = []): Hour[] {
+function held(name: string, counts: readonly number[], boots: readonly number[] = []): HourlySample[] {
   return counts.map((count, hour) => ({
     at: (hour + 1) * 3_600_000,
     node: 1,
@@ -18,34 +18,36 @@ function held(name: string, counts: readonly number[], boots: readonly number[] 
   }))
 }
 
-test('hourlyGrowth reports a collection that keeps growing', () => {
+test('findLeaks reports a collection that keeps growing', () => {
   const text = 'n1 in its life 1 has more Some.#map from hour to hour: '
-  expect(hourlyGrowth(held('Some.#map', [0, 3, 6, 9, 12]))).toEqual([`${text}0 3 6 9 12`])
+  expect(findLeaks(held('Some.#map', [0, 3, 6, 9, 12]))).toEqual([`${text}0 3 6 9 12`])
   const counts = [100, 105, 105, 130, 130, 131]
-  expect(hourlyGrowth(held('Some.#map', counts))).toEqual([`${text}${counts.join(' ')}`])
+  expect(findLeaks(held('Some.#map', counts))).toEqual([`${text}${counts.join(' ')}`])
 })
 
-test('hourlyGrowth ignores fluctuation, a single jump, a plateau and slight growth', () => {
-  expect(hourlyGrowth(held('Some.#map', [30, 30, 30, 30, 30, 48]))).toEqual([])
-  expect(hourlyGrowth(held('Some.#map', [10, 40, 90, 160, 20, 250]))).toEqual([])
-  expect(hourlyGrowth(held('Some.#map', [0, 40, 90, 90, 90, 90]))).toEqual([])
-  expect(hourlyGrowth(held('Some.#map', [1, 3, 5, 7, 9, 11]))).toEqual([])
+test('findLeaks ignores fluctuation, a single jump, a plateau and slight growth', () => {
+  expect(findLeaks(held('Some.#map', [30, 30, 30, 30, 30, 48]))).toEqual([])
+  expect(findLeaks(held('Some.#map', [10, 40, 90, 160, 20, 250]))).toEqual([])
+  expect(findLeaks(held('Some.#map', [0, 40, 90, 90, 90, 90]))).toEqual([])
+  expect(findLeaks(held('Some.#map', [1, 3, 5, 7, 9, 11]))).toEqual([])
 })
 
-test('hourlyGrowth needs enough samples from the same process', () => {
+test('findLeaks needs enough samples from the same process', () => {
   const counts = [10, 100, 200, 300, 400, 500]
-  expect(hourlyGrowth(held('Some.#map', counts, [1, 1, 1, 1, 1, 2]))).toHaveLength(1)
-  expect(hourlyGrowth(held('Some.#map', counts, [1, 1, 1, 2, 2, 2]))).toEqual([])
-  expect(hourlyGrowth(held('Some.#map', counts.slice(0, 4)))).toEqual([])
-  expect([...longLives(held('Some.#map', counts, [1, 2, 2, 2, 2, 2])).keys()]).toEqual(['n1 in its life 2'])
+  expect(findLeaks(held('Some.#map', counts, [1, 1, 1, 1, 1, 2]))).toHaveLength(1)
+  expect(findLeaks(held('Some.#map', counts, [1, 1, 1, 2, 2, 2]))).toEqual([])
+  expect(findLeaks(held('Some.#map', counts.slice(0, 4)))).toEqual([])
+  expect([...longLivedProcesses(held('Some.#map', counts, [1, 2, 2, 2, 2, 2])).keys()]).toEqual([
+    'n1 in its life 2',
+  ])
 })
 
-test('hourlyGrowth exempts the listed collections but not similarly named ones', () => {
+test('findLeaks exempts the listed collections but not similarly named ones', () => {
   const counts = [10, 100, 200, 300, 400]
   for (const name of ['History.#byTask', 'Context.actors', 'Peers.#byNode[].hello.starts'])
-    expect(hourlyGrowth(held(name, counts))).toEqual([])
+    expect(findLeaks(held(name, counts))).toEqual([])
   for (const name of ['HistoryOfMore.#byTask', 'Memory.live', 'Peers.#byNode'])
-    expect(hourlyGrowth(held(name, counts))).toHaveLength(1)
+    expect(findLeaks(held(name, counts))).toHaveLength(1)
 })
 
 test('the limits checker reports hourly growth', () => {

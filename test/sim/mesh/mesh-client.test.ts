@@ -90,8 +90,8 @@ function asked(by: MeshClient, ...ids: string[]): MeshOp[] {
     isGenerated: false,
     madeAtWall: clock.now(),
   }
-  by.schedule(ids.map(id => ({ story: tasks.story(id), spec })))
-  return ids.map(id => tasks.story(id).ops[0] as MeshOp)
+  by.schedule(ids.map(id => ({ story: tasks.taskLog(id), spec })))
+  return ids.map(id => tasks.taskLog(id).ops[0] as MeshOp)
 }
 
 test.each(['NOT_OWNER', 'NOT_DURABLE', 'CLOSED', 'STORE_FULL', 'silence'])(

@@ -53,6 +53,6 @@ test('a run dispatched by a dying node is not confused with runs of its next inc
   engines.at(-1)?.send(runs('b'))
   await clock.advanceBy(100)
   expect(history.faults).toEqual([])
-  const ends = ['a', 'b'].map(id => tasks.story(id).attempts.map(({ end }) => end))
+  const ends = ['a', 'b'].map(id => tasks.taskLog(id).attempts.map(({ end }) => end))
   expect(ends).toEqual([['orphaned'], ['completed']])
 })

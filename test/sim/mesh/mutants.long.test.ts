@@ -6,7 +6,7 @@
 import { describe, expect, test } from 'vitest'
 import { MESH_MIXES } from '../../../sim/mesh/mixes.ts'
 import { MESH_MUTANTS } from '../../../sim/mesh/mutants.ts'
-import { meshBug } from '../../../sim/mesh/old-bugs.ts'
+import { findMeshMutant } from '../../../sim/mesh/old-bugs.ts'
 import { runMesh, runPlan } from '../../../sim/mesh/run.ts'
 import { planOf } from '../../../sim/mesh/scenario.ts'
 import { hunt, type Runner } from '../../../sim/mutants/index.ts'
@@ -55,7 +55,7 @@ describe('a workload with many steps, sagas and repeated calls', () => {
     ['failed-child-anew', /^sagas: .* has done item \d again/],
     ['requests-forgotten', /^(requests|cancel|duplicates|durability): /],
   ])('exposes %s', async (name, by) => {
-    const { faults } = await runPlan(plan, { ...run, mutant: meshBug(name) })
+    const { faults } = await runPlan(plan, { ...run, mutant: findMeshMutant(name) })
     expect(faults).toContainEqual(expect.stringMatching(by))
   })
 })

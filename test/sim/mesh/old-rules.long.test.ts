@@ -1,10 +1,10 @@
 /** Tests schedules on hosts with different time zone data, including when ownership alternates between them. */
 
 import { describe, expect, test } from 'vitest'
-import { instantsOf } from '../../../sim/checkers/calendar.ts'
+import { expectedOccurrences } from '../../../sim/checkers/calendar.ts'
 import { Calendars } from '../../../sim/mesh/checkers/calendars.ts'
-import { type OldRule, offsetsBefore, zoneBefore } from '../../../sim/mesh/old-rules.ts'
-import { NIGHTS } from '../../../sim/mesh/tasks/calendar-draws.ts'
+import { type OutdatedZoneRule, outdatedOffsets, outdatedZone } from '../../../sim/mesh/old-rules.ts'
+import { DST_TRANSITIONS } from '../../../sim/mesh/tasks/calendar-draws.ts'
 import { TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { recurrenceOf } from '../../../src/model/task/schedule/recurrence.ts'
@@ -12,7 +12,7 @@ import type { CronSchedule } from '../../../src/model/task/schedule/schedule.ts'
 
 const DAY_MS = 86_400_000
 const PATTERNS = ['30 1 * * *', '15 2 * * *', '45 */2 * * *']
-const RULES: readonly OldRule[] = NIGHTS.flatMap(night =>
+const RULES: readonly OutdatedZoneRule[] = DST_TRANSITIONS.flatMap(night =>
   [-7, 7].map(days => ({ ...night, wasAt: night.at + days * DAY_MS })),
 )
 
@@ -30,10 +30,10 @@ describe.each(RULES.map(rule => [rule.tz, new Date(rule.at).toISOString(), rule]
 
     test('an engine with older zone data matches the brute-force calendar', () => {
       for (const pattern of PATTERNS) {
-        const { next } = recurrenceOf(cron(pattern, tz), 'a', name => zoneBefore(name, () => rule))
+        const { next } = recurrenceOf(cron(pattern, tz), 'a', name => outdatedZone(name, () => rule))
         const found: number[] = []
         for (let at = next(from); at !== undefined && at <= to; at = next(at)) found.push(at)
-        expect(found).toEqual(instantsOf(cron(pattern, tz), from, to, offsetsBefore(rule)))
+        expect(found).toEqual(expectedOccurrences(cron(pattern, tz), from, to, outdatedOffsets(rule)))
       }
     })
 
@@ -41,7 +41,7 @@ describe.each(RULES.map(rule => [rule.tz, new Date(rule.at).toISOString(), rule]
       const random = new SeededRandom(tz)
       for (const pattern of PATTERNS) {
         const schedule = cron(pattern, tz)
-        const old = recurrenceOf(schedule, 'a', name => zoneBefore(name, () => rule))
+        const old = recurrenceOf(schedule, 'a', name => outdatedZone(name, () => rule))
         const today = recurrenceOf(schedule, 'a')
         const history = new TaskHistory(0)
         history.oldRules.push({ rule, to })
@@ -54,7 +54,7 @@ describe.each(RULES.map(rule => [rule.tz, new Date(rule.at).toISOString(), rule]
         for (const instant of calendars.instants) {
           if (ran.has(instant)) continue
           expect(calendars.isShared(instant)).toBe(false)
-          const [before, after] = calendars.around(instant) ?? []
+          const [before, after] = calendars.enclosingShared(instant) ?? []
           if (before === undefined || after === undefined) continue
           expect([...ran].some(at => at > before && at < after)).toBe(true)
         }

@@ -9,11 +9,11 @@ import { type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
 import { runMesh, runPlan } from '../../../sim/mesh/run.ts'
 import {
   checkScenario,
+  formatScenario,
   planOf,
   readScenario,
   type Scenario,
   scenarioOf,
-  textOf,
   writeScenario,
 } from '../../../sim/mesh/scenario.ts'
 
@@ -52,17 +52,17 @@ describe('a saved and reloaded plan', () => {
 
   test('has one line per node, fault and call', () => {
     const strike = { fault: 'crash', atMs: 1, lastsMs: 2, nodes: [1] }
-    const text = textOf({ ...CALM, strikes: [strike, { ...strike, atMs: 5 }] })
+    const text = formatScenario({ ...CALM, strikes: [strike, { ...strike, atMs: 5 }] })
     expect(text).toContain('    { "fault": "crash", "atMs": 1, "lastsMs": 2, "nodes": [ 1 ] },\n')
     expect(JSON.parse(text).strikes).toHaveLength(2)
     const call = { atMs: 1, client: 0, method: 'cancel' as const, tasks: [{ id: 'a\n  b' }] }
     const withCalls = { ...CALM, tasks: { clients: 2, calls: [call, call] } }
     expect(
-      textOf(withCalls)
+      formatScenario(withCalls)
         .split('\n')
         .filter(line => line.includes('"cancel"')),
     ).toHaveLength(2)
-    expect(JSON.parse(textOf(withCalls))).toEqual(withCalls)
+    expect(JSON.parse(formatScenario(withCalls))).toEqual(withCalls)
   })
 })
 

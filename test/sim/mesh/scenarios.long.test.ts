@@ -6,10 +6,10 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { meshBug, OLD_BUGS } from '../../../sim/mesh/old-bugs.ts'
+import { findMeshMutant, REGRESSION_MUTANTS } from '../../../sim/mesh/old-bugs.ts'
 import { type MeshResult, runPlan } from '../../../sim/mesh/run.ts'
-import { planOf, readScenario, type Scenario, textOf } from '../../../sim/mesh/scenario.ts'
-import { judgeOf, type ShrinkPorts, shrink } from '../../../sim/mesh/shrink.ts'
+import { formatScenario, planOf, readScenario, type Scenario } from '../../../sim/mesh/scenario.ts'
+import { checkerNameOf, type ShrinkPorts, shrink } from '../../../sim/mesh/shrink.ts'
 
 const FOLDER = join(import.meta.dirname, '../../../sim/scenarios')
 const NAMES = readdirSync(FOLDER).filter(name => name.endsWith('.json'))
@@ -25,7 +25,12 @@ let events = 0
 
 async function run(scenario: Scenario, mutant: string | undefined, keepsCalls = false): Promise<MeshResult> {
   const { seed, minutes } = scenario
-  const result = await runPlan(planOf(scenario), { seed, minutes, mutant: meshBug(mutant), keepsCalls })
+  const result = await runPlan(planOf(scenario), {
+    seed,
+    minutes,
+    mutant: findMeshMutant(mutant),
+    keepsCalls,
+  })
   events += result.events
   return result
 }
@@ -37,7 +42,7 @@ async function run(scenario: Scenario, mutant: string | undefined, keepsCalls = 
 async function isFound(scenario: Scenario): Promise<boolean> {
   for (let seed = scenario.seed; seed < scenario.seed + SEEDS; seed++) {
     const { faults } = await run({ ...scenario, seed }, scenario.mutant)
-    if (faults.map(judgeOf).includes(scenario.judge ?? '')) return true
+    if (faults.map(checkerNameOf).includes(scenario.judge ?? '')) return true
   }
   return false
 }
@@ -45,7 +50,7 @@ async function isFound(scenario: Scenario): Promise<boolean> {
 test.each(NAMES)('%s passes, and fails with its mutant', async name => {
   const scenario = readScenario(join(FOLDER, name))
   expect(scenario.about.length).toBeGreaterThan(40)
-  expect(textOf(scenario)).toBe(textOf(JSON.parse(textOf(scenario))))
+  expect(formatScenario(scenario)).toBe(formatScenario(JSON.parse(formatScenario(scenario))))
   expect((await run(scenario, undefined)).faults).toEqual([])
   if (scenario.mutant !== undefined) expect(await isFound(scenario)).toBe(true)
 })
@@ -57,7 +62,7 @@ test('all scenarios together stay within the event budget', () => {
 
 test('every mutant of a past bug has a scenario', () => {
   const mutants = NAMES.map(name => readScenario(join(FOLDER, name)).mutant)
-  for (const { name } of OLD_BUGS) expect(mutants).toContain(name)
+  for (const { name } of REGRESSION_MUTANTS) expect(mutants).toContain(name)
 })
 
 test('shrinking removes unrelated faults and still reproduces the bug', async () => {
@@ -69,12 +74,12 @@ test('shrinking removes unrelated faults and still reproduces the bug', async ()
   ]
   const large: Scenario = { ...small, minutes, strikes: [...troubles, ...small.strikes] }
   const ports: ShrinkPorts = {
-    tell: () => {},
+    log: () => {},
     run: (scenario, keepsCalls) => run(scenario, 'ack-at-w-1', keepsCalls),
   }
   const { scenario } = await shrink(large, ports, { judge: 'durability', triesMax: 16 })
   expect(scenario.strikes.length).toBeLessThanOrEqual(small.strikes.length)
   expect(scenario.strikes.some(({ fault }) => fault === 'slow-disk' || fault === 'worker-loss')).toBe(false)
-  expect((await run(scenario, 'ack-at-w-1')).faults.map(judgeOf)).toContain('durability')
+  expect((await run(scenario, 'ack-at-w-1')).faults.map(checkerNameOf)).toContain('durability')
   expect((await run(scenario, undefined)).faults).toEqual([])
 })

@@ -3,7 +3,7 @@
 import { describe, expect, test } from 'vitest'
 import { planMesh } from '../../../sim/mesh/planner.ts'
 import { checkScenario, type Scenario, scenarioOf } from '../../../sim/mesh/scenario.ts'
-import { judgeOf, type ShrinkPorts, shrink } from '../../../sim/mesh/shrink.ts'
+import { checkerNameOf, type ShrinkPorts, shrink } from '../../../sim/mesh/shrink.ts'
 import type { PlannedCall } from '../../../sim/mesh/tasks/planned-calls.ts'
 
 const OPTIONS = { judge: 'durability', triesMax: 500 }
@@ -21,7 +21,7 @@ function made(
   const runs: Scenario[] = []
   return {
     runs,
-    tell: () => {},
+    log: () => {},
     run: async scenario => {
       runs.push(scenario)
       checkScenario(JSON.parse(JSON.stringify(scenario)))
@@ -142,5 +142,5 @@ describe('shrinking a failing scenario', () => {
 })
 
 test('the checker name is the text before the first colon', () => {
-  expect(judgeOf('durability: a: was lost\n  12 s')).toBe('durability')
+  expect(checkerNameOf('durability: a: was lost\n  12 s')).toBe('durability')
 })

@@ -4,7 +4,7 @@ import { beforeEach, describe, expect, test } from 'vitest'
 import type { Attempt, Method, Spec } from '../../../sim/history.ts'
 import { cancel } from '../../../sim/mesh/checkers/cancel.ts'
 import type { MeshChecker } from '../../../sim/mesh/checkers/checker.ts'
-import { convergence, unconverged } from '../../../sim/mesh/checkers/convergence.ts'
+import { convergence, findUnconvergedRanges } from '../../../sim/mesh/checkers/convergence.ts'
 import { duplicates } from '../../../sim/mesh/checkers/duplicates.ts'
 import { durability } from '../../../sim/mesh/checkers/durability.ts'
 import { TASK_CHECKERS } from '../../../sim/mesh/checkers/index.ts'
@@ -14,11 +14,11 @@ import { requests } from '../../../sim/mesh/checkers/requests.ts'
 import { timeliness } from '../../../sim/mesh/checkers/timeliness.ts'
 import { RANGES } from '../../../sim/mesh/engine-node.ts'
 import { FlowHistory } from '../../../sim/mesh/flow/flow-history.ts'
-import type { Gauge } from '../../../sim/mesh/gauges.ts'
+import type { NodeSample } from '../../../sim/mesh/gauges.ts'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
 import { planMesh } from '../../../sim/mesh/planner.ts'
-import { NIGHTS, type Night } from '../../../sim/mesh/tasks/calendar-draws.ts'
-import type { MeshOp, MeshStory } from '../../../sim/mesh/tasks/mesh-op.ts'
+import { DST_TRANSITIONS, type DstTransition } from '../../../sim/mesh/tasks/calendar-draws.ts'
+import type { MeshOp, MeshTaskLog } from '../../../sim/mesh/tasks/mesh-op.ts'
 import { type Inspection, TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
@@ -41,7 +41,7 @@ beforeEach(() => {
   // The wall clock equals the monotonic clock.
   tasks = new TaskHistory(0)
   history.tasks = tasks
-  Object.assign(history, { healedAt: 180_000, agreedAt: 185_000, restsAt: 195_000, endedAt: ENDED_AT })
+  Object.assign(history, { healedAt: 180_000, agreedAt: 185_000, stableFrom: 195_000, endedAt: ENDED_AT })
 })
 
 function judged(checker: MeshChecker): string[] {
@@ -66,7 +66,7 @@ function spec(schedule: Schedule, changes: Partial<Spec> = {}): Spec {
 }
 
 /** Records a call. By default it is acknowledged after 5 ms. */
-function call(story: MeshStory, method: Method, sentAt: number, changes: Partial<MeshOp> = {}): MeshOp {
+function call(story: MeshTaskLog, method: Method, sentAt: number, changes: Partial<MeshOp> = {}): MeshOp {
   const op: MeshOp = {
     method,
     isRouted: false,
@@ -92,7 +92,7 @@ function call(story: MeshStory, method: Method, sentAt: number, changes: Partial
 
 function oneShot(id: string, sentAt: number, at: number, changes: Partial<MeshOp> = {}): MeshOp {
   const schedule: Schedule = { kind: 'at', at }
-  return call(tasks.story(id), 'schedule', sentAt, {
+  return call(tasks.taskLog(id), 'schedule', sentAt, {
     spec: spec(schedule, { madeAtWall: sentAt }),
     ...changes,
   })
@@ -100,7 +100,7 @@ function oneShot(id: string, sentAt: number, at: number, changes: Partial<MeshOp
 
 /** Records an attempt. By default it completes on node 0 after 10 ms. */
 function ran(op: MeshOp, startedAt: number, changes: Partial<Attempt> = {}): Attempt {
-  const story = op.story as MeshStory
+  const story = op.story as MeshTaskLog
   const schedule = op.spec?.schedule
   const instant = changes.instant ?? (schedule?.kind === 'at' ? schedule.at : startedAt)
   const attempt: Attempt = {
@@ -137,7 +137,7 @@ function listed(id: string, state: RunView['state']): void {
 }
 
 function strike(fault: string, from: number, to: number, nodes: number[] = [0], others: number[] = []): void {
-  history.strikes.push({ fault, from, to, nodes, others })
+  history.injectedFaults.push({ fault, from, to, nodes, others })
 }
 
 function started(node: number, at: number): void {
@@ -181,7 +181,7 @@ describe('durability', () => {
 
   test('an unknown run does not excuse other runs of its task', () => {
     oneShot('a', 1000, 20_000, { spec: spec({ kind: 'at', at: 20_000 }, { policy: AT_MOST_ONCE }) })
-    call(tasks.story('a'), 'trigger', 5000, { answer: { run: 'a@5000' } })
+    call(tasks.taskLog('a'), 'trigger', 5000, { answer: { run: 'a@5000' } })
     listed('a@5000', 'unknown')
     expect(judged(durability)).toEqual([expect.stringContaining('due at 20.000 s')])
     listed('a@20000', 'unknown')
@@ -190,7 +190,7 @@ describe('durability', () => {
 
   test('a triggered run may lose its last attempt with its worker', () => {
     const op = oneShot('a', 1000, 900_000)
-    call(tasks.story('a'), 'trigger', 5000, { answer: { run: 'a@5000' } })
+    call(tasks.taskLog('a'), 'trigger', 5000, { answer: { run: 'a@5000' } })
     ran(op, 9000, { instant: 5000, end: 'failed', attempt: DEFAULT_POLICY.retry.max - 1 })
     listed('a@5000', 'failed')
     expect(judged(durability)).toHaveLength(1)
@@ -226,7 +226,10 @@ describe('durability', () => {
 
   test("a deduplicated task needs one run, or a retry that is not yet due by the failing node's clock", () => {
     const schedule: Schedule = { kind: 'at', at: 20_000 }
-    const op = call(tasks.story('key', true), 'schedule', 1000, { spec: spec(schedule), outcome: 'created' })
+    const op = call(tasks.taskLog('key', true), 'schedule', 1000, {
+      spec: spec(schedule),
+      outcome: 'created',
+    })
     expect(judged(durability)).toEqual(['key was made at 1.005 s, and was never carried out'])
     const failed = ran(op, 20_001, { end: 'failed' })
     expect(judged(durability)).toHaveLength(1)
@@ -235,7 +238,7 @@ describe('durability', () => {
   })
 
   test('ignores tasks that were cancelled, rejected, unacknowledged or due at the very end', () => {
-    call(oneShot('a', 1000, 20_000).story as MeshStory, 'cancel', 2000, { answer: { cancelled: true } })
+    call(oneShot('a', 1000, 20_000).story as MeshTaskLog, 'cancel', 2000, { answer: { cancelled: true } })
     oneShot('b', 1000, 20_000, { outcome: 'INVALID' })
     oneShot('c', 1000, 20_000, { ackAt: undefined, outcome: undefined })
     oneShot('d', 1000, ENDED_AT - 1000)
@@ -243,13 +246,13 @@ describe('durability', () => {
   })
 
   test('a cancel that found nothing to cancel excuses nothing', () => {
-    call(oneShot('a', 1000, 20_000).story as MeshStory, 'cancel', 2000, { answer: { cancelled: false } })
+    call(oneShot('a', 1000, 20_000).story as MeshTaskLog, 'cancel', 2000, { answer: { cancelled: false } })
     expect(judged(durability)).toHaveLength(1)
   })
 
   test('does not decide between changes that two different owners may have accepted', () => {
     const op = oneShot('a', 1000, 20_000)
-    call(op.story as MeshStory, 'schedule', 8000, { spec: op.spec, outcome: 'replaced' })
+    call(op.story as MeshTaskLog, 'schedule', 8000, { spec: op.spec, outcome: 'replaced' })
     expect(judged(durability)).toHaveLength(1)
     strike('halves', 7000, 9000, [0], [1, 2])
     expect(judged(durability)).toHaveLength(1)
@@ -280,8 +283,8 @@ describe('durability', () => {
     const skips: Policy = { ...DEFAULT_POLICY, misfire: { kind: 'skip', max: 100, afterMs: 60_000 } }
     const schedule: Schedule = { kind: 'at', at: 20_000 }
     const op = oneShot('a', 1000, 20_000, { spec: spec(schedule, { policy: skips }) })
-    call(op.story as MeshStory, 'pause', 10_000)
-    const resume = call(op.story as MeshStory, 'resume', 79_000)
+    call(op.story as MeshTaskLog, 'pause', 10_000)
+    const resume = call(op.story as MeshTaskLog, 'resume', 79_000)
     expect(judged(durability)).toHaveLength(1)
     resume.ackAt = 81_000
     expect(judged(durability)).toEqual([])
@@ -291,7 +294,7 @@ describe('durability', () => {
     const skips: Policy = { ...DEFAULT_POLICY, misfire: { kind: 'skip', max: 100, afterMs: 60_000 } }
     const schedule: Schedule = { kind: 'at', at: 20_000 }
     const op = oneShot('a', 1000, 20_000, { spec: spec(schedule, { policy: skips }) })
-    const pause = call(op.story as MeshStory, 'pause', 10_000, { answer: { firm: false } })
+    const pause = call(op.story as MeshTaskLog, 'pause', 10_000, { answer: { firm: false } })
     tasks.inspections = [looked(0, 3)]
     expect(judged(durability)).toHaveLength(1)
     strike('crash', 9000, 81_000)
@@ -305,7 +308,7 @@ describe('durability', () => {
 
   test('an earlier cancel may override a creation on an isolated node with a slow clock', () => {
     const op = oneShot('a', 1000, 20_000)
-    call(op.story as MeshStory, 'cancel', 8000, { answer: { cancelled: true } })
+    call(op.story as MeshTaskLog, 'cancel', 8000, { answer: { cancelled: true } })
     const again = oneShot('a', 15_000, 20_000)
     expect(judged(durability)).toHaveLength(1)
     tasks.skews.push({ at: 14_000, node: 0, ms: -6900 })
@@ -367,7 +370,7 @@ describe('durability', () => {
 
   test('an endless recurring task must still be stored at the end', () => {
     const schedule: Schedule = { kind: 'every', everyMs: 5000, from: 'phase', anchor: 0 }
-    const op = call(tasks.story('a'), 'schedule', 1000, { spec: spec(schedule) })
+    const op = call(tasks.taskLog('a'), 'schedule', 1000, { spec: spec(schedule) })
     ran(op, 5000)
     tasks.inspections = [looked(0, 3)]
     expect(judged(durability)).toEqual(['a recurs, and no store has it'])
@@ -375,7 +378,7 @@ describe('durability', () => {
 
   test('an acknowledged manual run must execute', () => {
     const op = oneShot('a', 1000, ENDED_AT + 60_000)
-    call(op.story as MeshStory, 'trigger', 30_000, { answer: { run: 'a@30001' } })
+    call(op.story as MeshTaskLog, 'trigger', 30_000, { answer: { run: 'a@30001' } })
     expect(judged(durability)).toEqual([
       'a@30001 was asked for by hand, acknowledged at 30.005 s, and was not carried out',
     ])
@@ -393,7 +396,7 @@ describe('durability', () => {
     expect(judged(durability)).toHaveLength(1)
     listed('a@20000', 'failed')
     expect(judged(durability)).toEqual([])
-    history.strikes.splice(0)
+    history.injectedFaults.splice(0)
     expect(judged(durability)).toHaveLength(1)
   })
 
@@ -424,12 +427,12 @@ describe('durability', () => {
 
   test('a follow-up must execute only if its parent run completed', () => {
     const maker = ran(oneShot('a', 1000, 20_000), 20_001)
-    const story = tasks.story(`${maker.runId}/0`)
+    const story = tasks.taskLog(`${maker.runId}/0`)
     const child = spec({ kind: 'at', at: 20_010 })
     story.parent = { runId: maker.runId, spec: child, attempts: [maker] }
     expect(judged(durability)[0]).toMatch(/^a@20000\/0 follows a@20000, .* and was not carried out$/)
     // The worker is on another node, so the outcome arrives after the cancel.
-    const cancelled = call(maker.story as MeshStory, 'cancel', (maker.endedAt as number) + 20)
+    const cancelled = call(maker.story as MeshTaskLog, 'cancel', (maker.endedAt as number) + 20)
     expect(judged(durability)).toHaveLength(1)
     cancelled.answers[0] = { at: 20_050, node: 1, code: 'done' }
     expect(judged(durability)).toEqual([])
@@ -444,7 +447,7 @@ describe('durability', () => {
   test('a lost completion is not repeated after its task was replaced', () => {
     const maker = ran(oneShot('a', 1000, 20_000), 20_001)
     const { runId } = maker
-    tasks.story(`${runId}/0`).parent = { runId, spec: spec({ kind: 'at', at: 20_010 }), attempts: [maker] }
+    tasks.taskLog(`${runId}/0`).parent = { runId, spec: spec({ kind: 'at', at: 20_010 }), attempts: [maker] }
     ran(oneShot('a', 25_000, 26_000, { outcome: 'replaced' }), 26_001)
     expect(judged(durability)).toHaveLength(1)
     history.ends.push({ at: 20_012, node: 0 })
@@ -456,14 +459,14 @@ describe('durability', () => {
   test('a cancel may overtake the outcome of a forwarded run on a lossy link', () => {
     const maker = ran(oneShot('a', 1000, 20_000), 20_001)
     const { runId } = maker
-    tasks.story(`${runId}/0`).parent = { runId, spec: spec({ kind: 'at', at: 20_010 }), attempts: [maker] }
-    call(maker.story as MeshStory, 'cancel', 26_000, { answer: { cancelled: true } })
+    tasks.taskLog(`${runId}/0`).parent = { runId, spec: spec({ kind: 'at', at: 20_010 }), attempts: [maker] }
+    call(maker.story as MeshTaskLog, 'cancel', 26_000, { answer: { cancelled: true } })
     listed(runId, 'cancelled')
-    history.strikes.push({ fault: 'loss', nodes: [], others: [], from: 10_000, to: 27_000 })
+    history.injectedFaults.push({ fault: 'loss', nodes: [], others: [], from: 10_000, to: 27_000 })
     expect(judged(durability)).toHaveLength(1)
-    history.acting.push({ at: 0, node: 1, range: rangeOf('a', RANGES), acts: true })
+    history.ownershipChanges.push({ at: 0, node: 1, range: rangeOf('a', RANGES), acts: true })
     expect(judged(durability)).toEqual([])
-    history.strikes.pop()
+    history.injectedFaults.pop()
     expect(judged(durability)).toHaveLength(1)
   })
 
@@ -471,7 +474,7 @@ describe('durability', () => {
     const at: Schedule = { kind: 'at', at: 20_000 }
     const maker = ran(oneShot('a', 1000, 20_000, { spec: spec(at, { policy: AT_MOST_ONCE }) }), 20_001)
     const { runId } = maker
-    tasks.story(`${runId}/0`).parent = { runId, spec: spec({ kind: 'at', at: 20_010 }), attempts: [maker] }
+    tasks.taskLog(`${runId}/0`).parent = { runId, spec: spec({ kind: 'at', at: 20_010 }), attempts: [maker] }
     listed('a@19000', 'unknown')
     expect(judged(durability)[0]).toMatch(/^a@20000\/0 follows a@20000, .* and was not carried out$/)
     listed(runId, 'unknown')
@@ -481,17 +484,17 @@ describe('durability', () => {
   })
 
   test('an unacknowledged manual run may be lost with its disk, and its follow-up too', () => {
-    const op = call(tasks.story('a'), 'schedule', 1000, {
+    const op = call(tasks.taskLog('a'), 'schedule', 1000, {
       spec: spec({ kind: 'every', everyMs: 60_000, from: 'phase', anchor: 5000 }),
     })
-    const trigger = call(op.story as MeshStory, 'trigger', 20_000, {
+    const trigger = call(op.story as MeshTaskLog, 'trigger', 20_000, {
       sendCount: 2,
       ackAt: 26_000,
       answer: { run: 'a@25000' },
     })
     const maker = ran(op, 20_010, { instant: 20_010 })
     const child = spec({ kind: 'at', at: 20_020 })
-    tasks.story(`${maker.runId}/0`).parent = { runId: maker.runId, spec: child, attempts: [maker] }
+    tasks.taskLog(`${maker.runId}/0`).parent = { runId: maker.runId, spec: child, attempts: [maker] }
     ran(op, 25_001, { instant: 25_000 })
     const lost = /^a@20010\/0 follows a@20010, .* and was not carried out$/
     const complaints = (): string[] => judged(durability).filter(text => lost.test(text))
@@ -508,10 +511,10 @@ describe('durability', () => {
     const once = { ...DEFAULT_POLICY, misfire: { kind: 'once', max: 100, afterMs: 60_000 } } as const
     const all = { ...DEFAULT_POLICY, misfire: { kind: 'all', max: 100, afterMs: 60_000 } } as const
     const schedule: Schedule = { kind: 'every', everyMs: 60_000, from: 'phase', anchor: 5000 }
-    const op = call(tasks.story('a'), 'schedule', 1000, { spec: spec(schedule, { policy: once }) })
+    const op = call(tasks.taskLog('a'), 'schedule', 1000, { spec: spec(schedule, { policy: once }) })
     const maker = ran(op, 65_001, { instant: 65_000 })
     const child = spec({ kind: 'at', at: 65_020 })
-    tasks.story(`${maker.runId}/0`).parent = { runId: maker.runId, spec: child, attempts: [maker] }
+    tasks.taskLog(`${maker.runId}/0`).parent = { runId: maker.runId, spec: child, attempts: [maker] }
     const lost = /^a@65000\/0 follows a@65000, .* and was not carried out$/
     const complaints = (): string[] => judged(durability).filter(text => lost.test(text))
     started(0, 0)
@@ -526,7 +529,7 @@ describe('durability', () => {
     expect(complaints()).toEqual([])
     Object.assign(op, { spec: spec(schedule, { policy: all }) })
     expect(complaints()).toHaveLength(1)
-    call(op.story as MeshStory, 'cancel', 30_000)
+    call(op.story as MeshTaskLog, 'cancel', 30_000)
     expect(complaints()).toEqual([])
     history.starts.splice(1)
     expect(complaints()).toHaveLength(1)
@@ -536,7 +539,7 @@ describe('durability', () => {
 
   test('a follow-up delayed by a wrong clock must be stored on all replicas', () => {
     const maker = ran(oneShot('a', 1000, 20_000), 20_001)
-    const story = tasks.story(`${maker.runId}/0`)
+    const story = tasks.taskLog(`${maker.runId}/0`)
     const child = spec({ kind: 'at', at: ENDED_AT + 60_000 })
     story.parent = { runId: maker.runId, spec: child, attempts: [maker] }
     tasks.inspections = [0, 1].map(node => looked(node, 3, { records: new Map([['other', '']]) }))
@@ -549,7 +552,7 @@ describe('durability', () => {
 describe('cancel', () => {
   const cancelled = (firm: boolean): MeshOp => {
     const op = oneShot('a', 1000, 20_000)
-    call(op.story as MeshStory, 'cancel', 19_000, { answer: { cancelled: true, firm } })
+    call(op.story as MeshTaskLog, 'cancel', 19_000, { answer: { cancelled: true, firm } })
     return op
   }
 
@@ -565,7 +568,7 @@ describe('cancel', () => {
 
   test('only a node that was partitioned during the cancel and then found its peers down may start the run', () => {
     const op = oneShot('a', 1000, 60_000)
-    call(op.story as MeshStory, 'cancel', 19_000, { answer: { cancelled: true, firm: true } })
+    call(op.story as MeshTaskLog, 'cancel', 19_000, { answer: { cancelled: true, firm: true } })
     ran(op, 60_001, { client: 1 })
     strike('isolate', 15_000, 20_000, [1], [0, 2])
     expect(judged(cancel)).toHaveLength(1)
@@ -578,8 +581,8 @@ describe('cancel', () => {
 
   test('a rejected trigger that succeeds when resent after a pause may start its run', () => {
     const { story } = oneShot('a', 1000, 200_000)
-    const trigger = call(story as MeshStory, 'trigger', 2000, { outcome: 'NOT_FOUND' })
-    call(story as MeshStory, 'pause', 3000, { answer: { paused: true, firm: true } })
+    const trigger = call(story as MeshTaskLog, 'trigger', 2000, { outcome: 'NOT_FOUND' })
+    call(story as MeshTaskLog, 'pause', 3000, { answer: { paused: true, firm: true } })
     ran(trigger, 5002, { instant: 5001 })
     trigger.answers[0] = { at: 2005, node: 0, code: 'NOT_FOUND' }
     trigger.sends.push({ at: 5000, node: 0 })
@@ -596,7 +599,7 @@ describe('cancel', () => {
 
   test('a dispatched run may start late on a busy machine if its worker was notified of the cancel', () => {
     const op = oneShot('a', 1000, 20_000)
-    call(op.story as MeshStory, 'cancel', 20_005, { answer: { cancelled: true, firm: true } })
+    call(op.story as MeshTaskLog, 'cancel', 20_005, { answer: { cancelled: true, firm: true } })
     const attempt = ran(op, 20_050, { abortReason: 'cancelled' })
     expect(judged(cancel)).toHaveLength(1)
     strike('busy-machine', 15_000, 19_000)
@@ -607,7 +610,7 @@ describe('cancel', () => {
 
   test('a cancel that cancelled nothing forbids nothing', () => {
     const op = oneShot('a', 1000, 20_000)
-    call(op.story as MeshStory, 'cancel', 19_000, { answer: { cancelled: false, firm: true } })
+    call(op.story as MeshTaskLog, 'cancel', 19_000, { answer: { cancelled: false, firm: true } })
     ran(op, 20_001)
     expect(judged(cancel)).toEqual([])
   })
@@ -615,7 +618,7 @@ describe('cancel', () => {
   test('one crash excuses no start, and two crashes excuse it only if the cancel was not firm', () => {
     history.ends.push({ at: 19_500, node: 0 })
     const [firm, soft] = [cancelled(true), oneShot('b', 1000, 20_000)]
-    call(soft.story as MeshStory, 'cancel', 19_000, { answer: { cancelled: true, firm: false } })
+    call(soft.story as MeshTaskLog, 'cancel', 19_000, { answer: { cancelled: true, firm: false } })
     ran(firm, 20_001)
     ran(soft, 20_001)
     expect(judged(cancel).map(text => text.slice(0, 2))).toEqual(['a@', 'b@'])
@@ -647,7 +650,7 @@ describe('cancel', () => {
 
   test('the retry of a rejected call may restart a task, and the retry of an executed call may not', () => {
     const op = oneShot('a', 1000, 20_000)
-    const story = op.story as MeshStory
+    const story = op.story as MeshTaskLog
     const again = (at: number): void => void op.sends.push({ at, node: 0 })
     call(story, 'cancel', 19_000, { answer: { cancelled: true, firm: true } })
     ran(op, 20_001)
@@ -667,10 +670,10 @@ describe('cancel', () => {
 
   test('a paused task must not start until it is resumed', () => {
     const op = oneShot('a', 1000, 20_000)
-    call(op.story as MeshStory, 'pause', 19_000, { answer: { paused: true, firm: true } })
+    call(op.story as MeshTaskLog, 'pause', 19_000, { answer: { paused: true, firm: true } })
     ran(op, 25_000)
     expect(judged(cancel)).toHaveLength(1)
-    call(op.story as MeshStory, 'resume', 24_000)
+    call(op.story as MeshTaskLog, 'resume', 24_000)
     expect(judged(cancel)).toEqual([])
   })
 })
@@ -681,9 +684,9 @@ describe('duplicates', () => {
     ran(op, 20_001)
     history.ends.push({ at: 35_000, node: 0 })
     ran(op, 36_000, { client: 1 })
-    history.jams.push({ from: 19_000, to: 34_000 })
+    history.congestionPeriods.push({ from: 19_000, to: 34_000 })
     expect(judged(duplicates)).toHaveLength(1)
-    history.jams[0] = { from: 19_000, to: 35_500 }
+    history.congestionPeriods[0] = { from: 19_000, to: 35_500 }
     expect(judged(duplicates)).toEqual([])
   })
 
@@ -916,7 +919,7 @@ describe('requests', () => {
 
   test('a trigger makes one run', () => {
     const op = oneShot('a', 1000, 20_000)
-    call(op.story as MeshStory, 'trigger', 19_000)
+    call(op.story as MeshTaskLog, 'trigger', 19_000)
     ran(op, 19_006, { instant: 19_005 })
     ran(op, 20_001)
     expect(judged(requests)).toEqual([])
@@ -1001,7 +1004,7 @@ describe('timeliness', () => {
 
 describe('recurrence', () => {
   const every: Schedule = { kind: 'every', everyMs: 50_000, from: 'phase', anchor: 0 }
-  const story = (): MeshStory => tasks.story('a')
+  const story = (): MeshTaskLog => tasks.taskLog('a')
 
   test('rejects a skipped occurrence unless a fault explains it', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec(every) })
@@ -1021,7 +1024,7 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toEqual([])
     tasks.skews[0] = { at: 5000, node: 0, ms: 90_000 }
     expect(judged(recurrence)).toHaveLength(1)
-    history.acting.push({ at: 60_500, node: 0, range: 1, acts: true })
+    history.ownershipChanges.push({ at: 60_500, node: 0, range: 1, acts: true })
     expect(judged(recurrence)).toEqual([])
   })
 
@@ -1146,7 +1149,7 @@ describe('recurrence', () => {
   })
 
   test('an occurrence in a daylight saving gap is due once, an hour later', () => {
-    const [{ at, tz }] = NIGHTS as [Night]
+    const [{ at, tz }] = DST_TRANSITIONS as [DstTransition]
     tasks = new TaskHistory(at - 100_000)
     history.tasks = tasks
     // 02:01 does not exist, and 03:01 is one minute after the transition.
@@ -1165,7 +1168,7 @@ describe('recurrence', () => {
   })
 
   test('differing zone data excuses only the occurrences on which hosts disagree', () => {
-    const [{ at, tz }] = NIGHTS as [Night]
+    const [{ at, tz }] = DST_TRANSITIONS as [DstTransition]
     tasks = new TaskHistory(at - 100_000)
     history.tasks = tasks
     // The clocks go to 3:00 at 100 s, or a week later.
@@ -1178,7 +1181,7 @@ describe('recurrence', () => {
     const hourly: Schedule = { ...nightly, pattern: '1 * * * *' }
     const madeAtWall = at - 99_000
     call(story(), 'schedule', 1000, { spec: spec(nightly, { madeAtWall }) })
-    const op = call(tasks.story('b'), 'schedule', 1000, { spec: spec(hourly, { madeAtWall }) })
+    const op = call(tasks.taskLog('b'), 'schedule', 1000, { spec: spec(hourly, { madeAtWall }) })
     const passedOver = 'was due at 160.000 s, and that was passed over'
     expect(judged(recurrence)).toHaveLength(2)
     const rule = { tz, at, wasAt: at + 7 * 86_400_000 }
@@ -1195,13 +1198,13 @@ describe('convergence', () => {
 
   test('accepts one owner with identical replicas and reports other range states', () => {
     const good = [0, 1, 2].map(node => looked(node, 3, { records: equal }))
-    expect(unconverged(good).size).toBe(0)
-    const why = (...changed: Inspection[]): string | undefined => unconverged(changed).get(3)
+    expect(findUnconvergedRanges(good).size).toBe(0)
+    const why = (...changed: Inspection[]): string | undefined => findUnconvergedRanges(changed).get(3)
     expect(why(...good.map(each => ({ ...each, owns: false })))).toBe('range 3: nobody acts for it')
     expect(why(...good.map(each => ({ ...each, owns: true })))).toBe('range 3: n0 n1 n2 act for it')
     const left = [...good, looked(4, 3, { isListed: false, records: equal })]
     expect(why(...left)).toBeUndefined()
-    expect(unconverged(left, true).get(3)).toMatch(/n4 are not listed, and still have records/)
+    expect(findUnconvergedRanges(left, true).get(3)).toMatch(/n4 are not listed, and still have records/)
     expect(why(...good.slice(1), looked(0, 3, { isListed: false }))).toMatch(/n0 acts, and is not listed/)
     expect(why(...good.slice(0, 2), looked(2, 3))).toMatch(/n0 and n2 differ in 1 records, one is a/)
     expect(why(...good.slice(0, 2), looked(2, 3, { records: new Map([['a', 'other']]) }))).toMatch(/differ/)
@@ -1211,19 +1214,19 @@ describe('convergence', () => {
   test('replicas of a task may differ while it waits for a permit', () => {
     const flow = new FlowHistory(() => 0)
     const isApart = (): boolean =>
-      unconverged([looked(0, 3, { records: equal }), looked(1, 3)], false, flow.waiting).size > 0
+      findUnconvergedRanges([looked(0, 3, { records: equal }), looked(1, 3)], false, flow.waiting).size > 0
     expect(isApart()).toBe(true)
-    flow.tasks.push({ story: tasks.story('a'), handler: 'paced', tenant: 'acme' })
+    flow.tasks.push({ story: tasks.taskLog('a'), handler: 'paced', tenant: 'acme' })
     expect(isApart()).toBe(false)
-    const entry = flow.enter({ handler: 'paced', tenant: 'acme', taskId: 'a', attempt: 1, node: 0 })
+    const entry = flow.recordStart({ handler: 'paced', tenant: 'acme', taskId: 'a', attempt: 1, node: 0 })
     expect(isApart()).toBe(false)
-    flow.leave(entry, true)
+    flow.recordEnd(entry, true)
     expect(isApart()).toBe(true)
   })
 
   test('replicas may differ while the owner reports that the retry of a lost attempt is waiting', () => {
     const isApart = (...waits: string[][]): boolean =>
-      unconverged(
+      findUnconvergedRanges(
         waits.map((ids, node) =>
           looked(node, 3, { waiting: new Set(ids), records: node === 0 ? equal : new Map() }),
         ),
@@ -1237,7 +1240,7 @@ describe('convergence', () => {
     // A change may be in flight at the end, but a second owner is never allowed.
     tasks.inspections = [looked(0, 3, { records: equal }), looked(1, 3)]
     expect(judged(convergence)).toEqual([])
-    tasks.apart = new Map([[3, 'range 3: nobody acts for it']])
+    tasks.unconvergedRanges = new Map([[3, 'range 3: nobody acts for it']])
     expect(judged(convergence)).toEqual([
       'not within the bound after the views were at rest, nor later: range 3: nobody acts for it',
     ])
@@ -1245,7 +1248,7 @@ describe('convergence', () => {
     expect(judged(convergence)).toEqual([
       'not within the bound after the views were at rest, but later: range 3: nobody acts for it',
     ])
-    tasks.apart = new Map()
+    tasks.unconvergedRanges = new Map()
     tasks.inspections = [looked(0, 3), looked(1, 3, { owns: true })]
     expect(judged(convergence)).toEqual(['in the end range 3: n0 n1 act for it'])
   })
@@ -1259,7 +1262,7 @@ describe('limits', () => {
   const calm = { timers: 5, connections: 2, queued: 0, running: 1, takesWork: true, withoutWorker: [] }
 
   /** Checks two resource samples from each of three nodes. */
-  function gauged(changes: Partial<Gauge>, later: Partial<Gauge> = {}): string[] {
+  function gauged(changes: Partial<NodeSample>, later: Partial<NodeSample> = {}): string[] {
     tasks.gauges.length = 0
     for (const at of [200_000, 230_000]) {
       for (const node of [0, 1, 2])

@@ -5,7 +5,7 @@
 
 import { beforeEach, describe, expect, test } from 'vitest'
 import type { MeshNode } from '../../../sim/mesh/node.ts'
-import { MeshTruth } from '../../../sim/mesh/truth.ts'
+import { GroundTruth } from '../../../sim/mesh/truth.ts'
 import { SimulatedSwitch } from '../../../sim/network/switch.ts'
 import { SimulatedNetwork } from '../../../sim/network.ts'
 import { SimulatedProcess } from '../../../sim/process.ts'
@@ -24,7 +24,7 @@ type Standing = Omit<MeshNode, 'isUp' | 'isPaused' | 'isBusy'> & {
 let clock: VirtualClock
 let theSwitch: SimulatedSwitch
 let nodes: Standing[]
-let truth: MeshTruth
+let truth: GroundTruth
 
 function bed(size: number): void {
   clock = new VirtualClock()
@@ -62,7 +62,7 @@ function bed(size: number): void {
     flipBit: never,
     failSync: never,
   }))
-  truth = new MeshTruth(theSwitch, nodes, WINDOW_MS, 100, 4000)
+  truth = new GroundTruth(theSwitch, nodes, WINDOW_MS, 100, 4000)
   truth.update()
 }
 
@@ -81,7 +81,7 @@ test('a node is healthy while no fault affects it', async () => {
   await clock.advanceBy(7000)
   expect(healthy()).toEqual([0, 1, 2, 3, 4])
   expect(truth.healthyMs(3)).toBe(7000)
-  expect(truth.misled()).toBeUndefined()
+  expect(truth.findMisledNode()).toBeUndefined()
 })
 
 test('a down or suspended node is unhealthy, and its healthy time restarts on recovery', async () => {
@@ -91,7 +91,7 @@ test('a down or suspended node is unhealthy, and its healthy time restarts on re
   })
   expect(healthy()).toEqual([0, 3, 4])
   // Neither node has a reason to suspect its peers.
-  expect(truth.misled()).toBeUndefined()
+  expect(truth.findMisledNode()).toBeUndefined()
   await disturb(() => {
     nodes[1]!.isUp = true
     nodes[2]!.isPaused = false
@@ -127,7 +127,7 @@ describe('among five nodes', () => {
     expect(healthy()).toEqual([0, 1, 2, 3, 4])
     await disturb(() => theSwitch.disturb(hosts(3), hosts(0), { cut: true }))
     expect(healthy()).toEqual([1, 2, 3, 4])
-    expect(truth.misled()).toBe('n0')
+    expect(truth.findMisledNode()).toBe('n0')
   })
 
   test('nodes that are down do not count towards the total', async () => {
@@ -180,12 +180,12 @@ describe('where every link loses 30 %', () => {
 
   test('a node is misled while frames queue up to a majority, and for one window afterwards', async () => {
     await send([1, 2, 3], 50)
-    expect(truth.misled()).toBe('n0')
+    expect(truth.findMisledNode()).toBe('n0')
     await disturb(() => theSwitch.heal())
     await clock.advanceBy(WINDOW_MS / 2)
-    expect(truth.misled()).toBe('n0')
+    expect(truth.findMisledNode()).toBe('n0')
     await clock.advanceBy(WINDOW_MS / 2)
-    expect(truth.misled()).toBeUndefined()
+    expect(truth.findMisledNode()).toBeUndefined()
   })
 
   test.each([
@@ -193,7 +193,7 @@ describe('where every link loses 30 %', () => {
     ['the links keep up', [1, 2, 3, 4], 2000],
   ])('no node is misled while %s', async (_how, to, gapMs) => {
     await send(to, gapMs)
-    expect(truth.misled()).toBeUndefined()
+    expect(truth.findMisledNode()).toBeUndefined()
   })
 })
 
@@ -201,12 +201,12 @@ test('a partitioned node stays misled until it has been healthy for a window, ev
   await disturb(() => theSwitch.partition(hosts(0), hosts(1, 2, 3, 4)))
   await disturb(() => theSwitch.heal())
   await clock.advanceBy(WINDOW_MS - 2000)
-  expect(truth.misled()).toBe('n0')
+  expect(truth.findMisledNode()).toBe('n0')
   await disturb(() => truth.restarted(nodes[0]!))
   await clock.advanceBy(WINDOW_MS - 2000)
-  expect(truth.misled()).toBe('n0')
+  expect(truth.findMisledNode()).toBe('n0')
   await clock.advanceBy(1000)
-  expect(truth.misled()).toBeUndefined()
+  expect(truth.findMisledNode()).toBeUndefined()
 })
 
 test('a node that is down misleads nobody once its last frames have arrived, and is misled itself after its restart', async () => {
@@ -215,24 +215,24 @@ test('a node that is down misleads nobody once its last frames have arrived, and
     theSwitch.heal()
     nodes[0]!.isUp = false
   })
-  expect(truth.misled()).toBe('n0')
+  expect(truth.findMisledNode()).toBe('n0')
   await clock.advanceBy(WINDOW_MS)
-  expect(truth.misled()).toBeUndefined()
+  expect(truth.findMisledNode()).toBeUndefined()
   await disturb(() => {
     nodes[0]!.isUp = true
   })
-  expect(truth.misled()).toBe('n0')
+  expect(truth.findMisledNode()).toBe('n0')
 })
 
 test('a node on a busy machine is unhealthy and misled', async () => {
   bed(3)
   await disturb(() => Object.assign(nodes[1] as Standing, { isBusy: true }))
   expect(healthy()).toEqual([0, 2])
-  expect(truth.misled()).toBe('n1')
+  expect(truth.findMisledNode()).toBe('n1')
   await disturb(() => Object.assign(nodes[1] as Standing, { isBusy: false }))
   expect(healthy()).toEqual([0, 1, 2])
   await clock.advanceBy(WINDOW_MS)
-  expect(truth.misled()).toBeUndefined()
+  expect(truth.findMisledNode()).toBeUndefined()
 })
 
 test.each([

@@ -23,7 +23,7 @@ beforeEach(() => {
   for (const node of [0, 1, 2])
     history.starts.push({ at: 0, node, store: `${node}` as StoreId, boot: 1, startId: '', disk: 1 })
   for (const { fault, nodes } of PLAN.strikes)
-    history.strikes.push({ fault, from: 0, to: 1, nodes, others: [] })
+    history.injectedFaults.push({ fault, from: 0, to: 1, nodes, others: [] })
   history.count('acknowledged calls', 100)
   history.count('attempts', 100)
 })
@@ -45,7 +45,7 @@ describe('a simulation', () => {
   })
 
   test('fails if a fault planned before its end was not injected', () => {
-    history.strikes.pop()
+    history.injectedFaults.pop()
     expect(tooLittleWork(PLAN, history, 1)).toBe('1 of 2 strikes were carried out')
     expect(tooLittleWork(PLAN, history, 0.9)).toBeUndefined()
   })

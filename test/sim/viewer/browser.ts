@@ -10,8 +10,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { MUTANTS } from '../../../sim/mutants/index.ts'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
-import { type Item, inOrder, type Recording } from '../../../sim/viewer/recording.ts'
-import { pageOf } from '../../../sim/viewer/write.ts'
+import { type Item, type Recording, sortAndClip } from '../../../sim/viewer/recording.ts'
+import { renderViewerHtml } from '../../../sim/viewer/write.ts'
 import { runSeed } from '../../../sim/world.ts'
 import { Chromium, chromiumPath } from '../../support/chromium.ts'
 import { checkLatencyInSoak } from '../../support/latency.ts'
@@ -50,7 +50,7 @@ async function failingRun(page: Chromium): Promise<void> {
   const run = { seed: 7, minutes: 0.5, mix: 'calm', mutant, recorded: true }
   const { recording, faults } = await runSeed(run)
   assert.ok(recording !== undefined && faults.length > 0)
-  await show(page, pageOf({ title: 'failing', facts: [], recording, faults }))
+  await show(page, renderViewerHtml({ title: 'failing', facts: [], recording, faults }))
   await holds(page, `document.getElementById('verdict').textContent === 'FAILED'`)
   await holds(page, `document.querySelectorAll('.violation').length === ${faults.length}`)
   await holds(page, `document.getElementById('search').value.startsWith('task:')`)
@@ -84,7 +84,7 @@ async function failingRun(page: Chromium): Promise<void> {
 async function largeRun(page: Chromium): Promise<void> {
   const recording = largeRecording()
   const faults = [`durability: ${HOSTILE} was lost at 300.000 s on n3`]
-  await show(page, pageOf({ title: 'large', facts: [], recording, faults }))
+  await show(page, renderViewerHtml({ title: 'large', facts: [], recording, faults }))
   await holds(page, `document.title === 'large' && document.querySelectorAll('script').length === 2`)
   await holds(page, `document.querySelector('.violation .words').textContent.includes('</script>')`)
   const ms = await page.evaluate(`(async () => {
@@ -119,7 +119,7 @@ function largeRecording(): Recording {
   })
   return {
     lanes: names.map(name => ({ name, title: name })),
-    items: inOrder(items, 0, 600_000),
+    items: sortAndClip(items, 0, 600_000),
     from: 0,
     to: 600_000,
     wallOffset: 0,

@@ -3,12 +3,18 @@
 import { describe, expect, test } from 'vitest'
 import { padded, panned, within, zoomed } from '../../../dashboard/span.ts'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
-import { entriesIn, entriesOf, entryText, foundOf, shortIds } from '../../../sim/viewer/model/entries.ts'
+import {
+  entriesIn,
+  entriesOf,
+  entryText,
+  matchingEntries,
+  shortIds,
+} from '../../../sim/viewer/model/entries.ts'
 import { runTicks } from '../../../sim/viewer/model/instants.ts'
 import { layoutOf, placeAt } from '../../../sim/viewer/model/layout.ts'
 import { columnsOf, marksOf } from '../../../sim/viewer/model/marks.ts'
-import { isKin, ranksOf, termsOf } from '../../../sim/viewer/model/query.ts'
-import { endOf, type RowItems, rowsOf, seenIn } from '../../../sim/viewer/model/rows.ts'
+import { areTasksRelated, ranksOf, termsOf } from '../../../sim/viewer/model/query.ts'
+import { endOf, type RowItems, rowsOf, visibleIndexRange } from '../../../sim/viewer/model/rows.ts'
 import type { Item, Recording } from '../../../sim/viewer/recording.ts'
 
 const bounds = { from: 1000, to: 11_000 }
@@ -100,7 +106,7 @@ describe('a row', () => {
     for (let n = 0; n < 200; n++) {
       const from = random.float() * 1100 - 50
       const span = { from, to: from + random.float() * 200 }
-      const [first, behind] = seenIn(row, items, span)
+      const [first, behind] = visibleIndexRange(row, items, span)
       const seen = row.items.slice(first, behind)
       const asked = items.flatMap((each, index) =>
         endOf(each) >= span.from && each.from <= span.to ? [index] : [],
@@ -200,14 +206,14 @@ describe('a search', () => {
   })
 
   test('relates follow-ups to their parent in any generation', () => {
-    expect(isKin('task-1', 'task-1~2@5/0')).toBe(true)
-    expect(isKin('task-1@5/0', 'task-1')).toBe(true)
-    expect(isKin('task-1', 'task-11')).toBe(false)
+    expect(areTasksRelated('task-1', 'task-1~2@5/0')).toBe(true)
+    expect(areTasksRelated('task-1@5/0', 'task-1')).toBe(true)
+    expect(areTasksRelated('task-1', 'task-11')).toBe(false)
   })
 
   test('lists start and end events chronologically', () => {
     const ranks = ranksOf(termsOf('task:task-1', recording), recording, false)
-    const entries = foundOf(entriesOf(recording), ranks)
+    const entries = matchingEntries(entriesOf(recording), ranks)
     expect(entries.map(entry => `${entry.at} ${entryText(entry, items[entry.item] as Item)}`)).toEqual([
       '100 schedule',
       '120 acknowledged: schedule',

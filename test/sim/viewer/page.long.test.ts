@@ -8,8 +8,8 @@ import { Script } from 'node:vm'
 import { expect, onTestFinished, test } from 'vitest'
 import { runMesh } from '../../../sim/mesh/run.ts'
 import { KINDS } from '../../../sim/viewer/kinds.ts'
-import { type PageData, type Recording, unpacked } from '../../../sim/viewer/recording.ts'
-import { pageOf } from '../../../sim/viewer/write.ts'
+import { type PageData, type Recording, unpackRecording } from '../../../sim/viewer/recording.ts'
+import { renderViewerHtml } from '../../../sim/viewer/write.ts'
 import { runSeed } from '../../../sim/world.ts'
 import { ROOT } from '../../architecture/source.ts'
 
@@ -66,13 +66,13 @@ test('the viewer page is self-contained and escapes task names', () => {
     ranges: 0,
   }
   const faults = [`durability: ${task} was lost`]
-  const html = pageOf({ title: 'a <b> & c', facts: [['hash', '$& $1']], recording, faults })
+  const html = renderViewerHtml({ title: 'a <b> & c', facts: [['hash', '$& $1']], recording, faults })
   expect(html.match(/<script/gi)).toHaveLength(2)
   expect(html.match(/<\/script/gi)).toHaveLength(2)
   expect(html).toContain('<title>a &lt;b> &amp; c</title>')
   expect(html).not.toMatch(/\b(?:src|href|action)\s*=|@import|url\(|https?:/i)
   const { data, script } = partsOf(html)
-  expect(unpacked(data.recording).items[0]?.task).toBe(task)
+  expect(unpackRecording(data.recording).items[0]?.task).toBe(task)
   expect(data.facts).toEqual([['hash', '$& $1']])
   expect(data.violations[0]?.task).toBe(task)
   // A strict-mode block rejects duplicate declarations, as a module does.
@@ -97,6 +97,6 @@ test('the command line writes the page of the seed that failed', async () => {
   expect(data.facts).toContainEqual(['replay', `npm run sim -- ${run.join(' ')}`])
   const [violation] = data.violations
   expect(violation).toMatchObject({ checker: 'timeliness', task: expect.any(String) })
-  const items = unpacked(data.recording).items.filter(({ task }) => task === violation?.task)
+  const items = unpackRecording(data.recording).items.filter(({ task }) => task === violation?.task)
   expect(items.some(({ kind }) => kind === 'completed')).toBe(true)
 })

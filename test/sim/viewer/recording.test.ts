@@ -2,7 +2,13 @@
 
 import { describe, expect, test } from 'vitest'
 import { ownershipItems } from '../../../sim/viewer/ownership.ts'
-import { type Item, inOrder, packed, type Recording, unpacked } from '../../../sim/viewer/recording.ts'
+import {
+  type Item,
+  packRecording,
+  type Recording,
+  sortAndClip,
+  unpackRecording,
+} from '../../../sim/viewer/recording.ts'
 import { violationsOf } from '../../../sim/viewer/violations.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 
@@ -20,7 +26,7 @@ test('a recording round-trips through packing', () => {
     { kind: 'note', lane: 2, from: 3, to: 3, text: '' },
   ]
   const recording = recordingOf(items)
-  const again = unpacked(JSON.parse(JSON.stringify(packed(recording))))
+  const again = unpackRecording(JSON.parse(JSON.stringify(packRecording(recording))))
   // The viewer treats undefined and missing properties alike.
   expect(JSON.parse(JSON.stringify(again))).toEqual(JSON.parse(JSON.stringify(recording)))
   expect(again.items[1]?.to).toBe(Number.POSITIVE_INFINITY)
@@ -28,7 +34,7 @@ test('a recording round-trips through packing', () => {
 
 test('items are sorted by start time, and items after the end are dropped', () => {
   const item = (from: number, text: string): Item => ({ kind: 'note', lane: 0, from, text })
-  const ordered = inOrder([item(5, 'b'), item(2, 'a'), item(5, 'c'), item(99, 'tomorrow')], 0, 10)
+  const ordered = sortAndClip([item(5, 'b'), item(2, 'a'), item(5, 'c'), item(99, 'tomorrow')], 0, 10)
   expect(ordered.map(({ text }) => text)).toEqual(['a', 'b', 'c'])
 })
 

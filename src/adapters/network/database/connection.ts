@@ -11,30 +11,30 @@ const CREDIT: Readonly<Record<Channel, number>> = { ...CREDIT_BYTES, topics: 1_0
 /** Maximum total size of the frames that are batched into one message. */
 const MESSAGE_BYTES = 512 * 1024
 
-interface PeerBox {
+interface PeerMailbox {
   /** The peer's node ID. */
   readonly peer: string
   readonly box: string
   readonly address: string
 }
 
-export class DatabaseConnection implements PeerBox {
+export class DatabaseConnection implements PeerMailbox {
   readonly peer: string
   readonly box: string
   readonly address: string
   readonly number: number
   /** When the connection was created, in monotonic milliseconds. */
   readonly since = performance.now()
-  #out: ChannelFrame[] = []
+  #queue: ChannelFrame[] = []
   #sentNumber = 0
-  #takenNumber = 0
-  readonly #sent = CHANNELS.map(() => 0)
-  readonly #confirmed = CHANNELS.map(() => 0)
-  readonly #taken = CHANNELS.map(() => 0)
+  #receivedNumber = 0
+  readonly #sentBytes = CHANNELS.map(() => 0)
+  readonly #ackedBytes = CHANNELS.map(() => 0)
+  readonly #receivedBytes = CHANNELS.map(() => 0)
   readonly #reported = CHANNELS.map(() => 0)
-  readonly #refused = CHANNELS.map(() => false)
+  readonly #blocked = CHANNELS.map(() => false)
 
-  constructor({ peer, box, address }: PeerBox, number: number) {
+  constructor({ peer, box, address }: PeerMailbox, number: number) {
     this.peer = peer
     this.box = box
     this.address = address
@@ -42,23 +42,23 @@ export class DatabaseConnection implements PeerBox {
   }
 
   /** Queues a frame. Returns false if the channel is out of credit, unless `ignoreCredit` is set. */
-  send(channel: Channel, frame: Uint8Array, isSure = false): boolean {
+  send(channel: Channel, frame: Uint8Array, ignoreCredit = false): boolean {
     const at = CHANNELS.indexOf(channel)
-    const open = (this.#sent[at] as number) - (this.#confirmed[at] as number)
-    if (!isSure && open > 0 && open + frame.length > CREDIT[channel]) {
-      this.#refused[at] = true
+    const unackedBytes = (this.#sentBytes[at] as number) - (this.#ackedBytes[at] as number)
+    if (!ignoreCredit && unackedBytes > 0 && unackedBytes + frame.length > CREDIT[channel]) {
+      this.#blocked[at] = true
       return false
     }
-    this.#sent[at] = (this.#sent[at] as number) + frame.length
-    this.#out.push({ channel: at, frame })
+    this.#sentBytes[at] = (this.#sentBytes[at] as number) + frame.length
+    this.#queue.push({ channel: at, frame })
     return true
   }
 
   /** Whether frames are queued or an acknowledgment is due. */
   get hasMessage(): boolean {
     return (
-      this.#out.length > 0 ||
-      this.#taken.some(
+      this.#queue.length > 0 ||
+      this.#receivedBytes.some(
         (bytes, at) => bytes - (this.#reported[at] as number) >= CREDIT[CHANNELS[at] as Channel] / 4,
       )
     )
@@ -68,35 +68,35 @@ export class DatabaseConnection implements PeerBox {
   next(): { readonly number: number; readonly taken: readonly number[]; readonly frames: ChannelFrame[] } {
     let bytes = 0
     let count = 0
-    for (const { frame } of this.#out) {
+    for (const { frame } of this.#queue) {
       bytes += FRAME_HEAD_BYTES + frame.length
       if (count > 0 && bytes > MESSAGE_BYTES) break
       count++
     }
-    const frames = this.#out.splice(0, count)
-    for (const at of CHANNELS.keys()) this.#reported[at] = this.#taken[at] as number
-    return { number: ++this.#sentNumber, taken: [...this.#taken], frames }
+    const frames = this.#queue.splice(0, count)
+    for (const at of CHANNELS.keys()) this.#reported[at] = this.#receivedBytes[at] as number
+    return { number: ++this.#sentNumber, taken: [...this.#receivedBytes], frames }
   }
 
   /** Checks an incoming sequence number. Returns `again` for a duplicate, and `gap` if an earlier message was lost. */
-  takes(number: number): 'next' | 'again' | 'gap' {
-    if (number <= this.#takenNumber) return 'again'
-    if (number > this.#takenNumber + 1) return 'gap'
-    this.#takenNumber = number
+  acceptSequence(number: number): 'next' | 'again' | 'gap' {
+    if (number <= this.#receivedNumber) return 'again'
+    if (number > this.#receivedNumber + 1) return 'gap'
+    this.#receivedNumber = number
     return 'next'
   }
 
-  took({ channel, frame }: ChannelFrame): void {
-    this.#taken[channel] = (this.#taken[channel] as number) + frame.length
+  countReceived({ channel, frame }: ChannelFrame): void {
+    this.#receivedBytes[channel] = (this.#receivedBytes[channel] as number) + frame.length
   }
 
   /** Records the byte counts that the peer has acknowledged. Returns the blocked channels that can send again. */
-  confirmed(taken: readonly number[]): Channel[] {
+  acknowledge(taken: readonly number[]): Channel[] {
     return CHANNELS.filter((channel, at) => {
-      this.#confirmed[at] = Math.min(this.#sent[at] as number, taken[at] as number)
-      const open = (this.#sent[at] as number) - (this.#confirmed[at] as number)
-      if (!this.#refused[at] || open > CREDIT[channel] / 2) return false
-      this.#refused[at] = false
+      this.#ackedBytes[at] = Math.min(this.#sentBytes[at] as number, taken[at] as number)
+      const unackedBytes = (this.#sentBytes[at] as number) - (this.#ackedBytes[at] as number)
+      if (!this.#blocked[at] || unackedBytes > CREDIT[channel] / 2) return false
+      this.#blocked[at] = false
       return true
     })
   }

@@ -8,11 +8,11 @@
  *   close            no body
  */
 
-import { ByteReader, ByteWriter, CorruptBytes, readable } from '../../../lib/bytes.ts'
-import type { Plane } from '../../../ports/network.ts'
+import { ByteReader, ByteWriter, CorruptBytes, tryDecode } from '../../../lib/bytes.ts'
+import type { NetworkChannel } from '../../../ports/network.ts'
 
 /** The network's channels, plus one for publish/subscribe (see topics.ts). */
-export type Channel = Plane | 'topics'
+export type Channel = NetworkChannel | 'topics'
 export const CHANNELS: readonly Channel[] = ['liveness', 'replication', 'bulk', 'calls', 'topics']
 const VERSION = 1
 const KINDS = ['hello', 'welcome', 'data', 'close'] as const
@@ -67,7 +67,7 @@ export function encodeMessage(message: DatabaseMessage): Uint8Array {
 
 /** Returns undefined if the message is corrupt or has another version. */
 export function decodeMessage(bytes: Uint8Array): DatabaseMessage | undefined {
-  return readable(() => {
+  return tryDecode(() => {
     const reader = new ByteReader(bytes)
     if (reader.u8() !== VERSION) throw new CorruptBytes('of another version')
     const kind = KINDS[reader.u8()]
@@ -116,14 +116,14 @@ export interface OutgoingMessage {
   readonly bytes: Uint8Array
 }
 
-export interface Box {
+export interface MailboxInfo {
   readonly name: string
   /** Whether the mailbox's node has stopped renewing its lease. */
   readonly isSilent: boolean
 }
 
 /** Sends and receives messages for one mailbox. */
-export interface MessageBox {
+export interface Mailbox {
   /** Resolves once all messages are visible to their recipients. */
   send(messages: readonly OutgoingMessage[]): Promise<void>
   /** Waits a limited time for messages and returns them. The next call deletes them. */
@@ -141,16 +141,16 @@ export interface MessageBox {
  * - Messages from one sender to one mailbox arrive in order. They may be duplicated, and a server crash may lose some.
  * - Errors are CarillonErrors. A call may be retried after a transient error (STORE_UNREACHABLE or STORE_FULL).
  */
-export interface MessageTable extends MessageBox {
+export interface MessageTable extends Mailbox {
   /** The name of this node's mailbox. */
   readonly box: string
   /** Publishes this node's mailbox under the address. */
   open(address: string): Promise<void>
   /** Returns the mailboxes of all nodes that may still be running, including this node, by address. */
-  boxes(): Promise<ReadonlyMap<string, Box>>
+  boxes(): Promise<ReadonlyMap<string, MailboxInfo>>
   /**
    * Reports the mailboxes at least once a second, without extra queries. Each listing is at least as recent as
    * `queriedAt` (monotonic milliseconds). Returns a function that unsubscribes.
    */
-  watch(watcher: (boxes: ReadonlyMap<string, Box>, askedAt: number) => void): () => void
+  watch(watcher: (boxes: ReadonlyMap<string, MailboxInfo>, queriedAt: number) => void): () => void
 }

@@ -9,7 +9,13 @@
 
 import { CarillonError, invariant } from '../../../errors.ts'
 import { backoffMs, sleep, tryAgain } from '../../../lib/try-again.ts'
-import type { DialFailure, DisconnectReason, Network, NetworkEvents, Plane } from '../../../ports/network.ts'
+import type {
+  DialFailure,
+  DisconnectReason,
+  Network,
+  NetworkChannel,
+  NetworkEvents,
+} from '../../../ports/network.ts'
 import type { Random } from '../../../ports/random.ts'
 import type { SharedDatabase } from '../../stores/databases/shared-database.ts'
 import { REAL_TIME } from '../../system/real-time.ts'
@@ -20,12 +26,12 @@ import type { OpenedNetwork } from '../open-network.ts'
 import { FRAME_BYTES_MAX } from '../options.ts'
 import { DatabaseConnection } from './connection.ts'
 import {
-  type Box,
   CHANNELS,
   type Channel,
   type DatabaseMessage,
   decodeMessage,
   encodeMessage,
+  type MailboxInfo,
   type Message,
   type MessageTable,
   type OutgoingMessage,
@@ -36,7 +42,7 @@ interface DatabaseNetworkOptions {
   /** The id of this node. */
   readonly self: string
   readonly address: string
-  readonly frameBytesMax?: Readonly<Record<Plane, number>> | undefined
+  readonly frameBytesMax?: Readonly<Record<NetworkChannel, number>> | undefined
 }
 
 interface Dial {
@@ -54,19 +60,19 @@ interface Hello {
 }
 
 /** Minimum interval between mailbox listings that dials trigger. */
-const LOOK_MS_MIN = 20
+const POLL_INTERVAL_MS_MIN = 20
 const BACKOFF_MS = 250
 const BACKOFF_MS_MAX = 5000
 /** How long to wait for the response to a hello. */
-const HELLO_MS = 5000
+const HELLO_TIMEOUT_MS = 5000
 /** Retry delay after a transient database error. */
 const RETRY_MS = 200
 /** How long `stop` waits for the final messages to be sent. */
-const STOP_MS = 1000
+const STOP_TIMEOUT_MS = 1000
 
 export class DatabaseNetwork implements Network {
   readonly self: string
-  readonly frameBytesMax: Readonly<Record<Plane, number>>
+  readonly frameBytesMax: Readonly<Record<NetworkChannel, number>>
   readonly topics: DatabaseTopics
   readonly #table: MessageTable
   readonly #random: Random
@@ -76,12 +82,12 @@ export class DatabaseNetwork implements Network {
   /** Unanswered hellos, by mailbox name. */
   readonly #hellos = new Map<string, Hello>()
   /** Open connections, indexed by mailbox name and by node ID. */
-  readonly #byBox = new Map<string, DatabaseConnection>()
+  readonly #byMailbox = new Map<string, DatabaseConnection>()
   readonly #byNode = new Map<string, DatabaseConnection>()
-  #boxes: ReadonlyMap<string, Box> = new Map()
-  #lookedAt = Number.NEGATIVE_INFINITY
+  #mailboxes: ReadonlyMap<string, MailboxInfo> = new Map()
+  #polledAt = Number.NEGATIVE_INFINITY
   #timer: NodeJS.Timeout | undefined
-  #isLooking = false
+  #isPolling = false
   #unwatch: (() => void) | undefined
   #out: OutgoingMessage[] = []
   #isFlushDue = false
@@ -100,8 +106,8 @@ export class DatabaseNetwork implements Network {
     this.frameBytesMax = frameBytesMax
     this.topics = new DatabaseTopics({
       peers: () => this.#byNode.keys(),
-      send: (peer, frame, isSure) => {
-        if (this.#byNode.get(peer)?.send('topics', frame, isSure) === true) this.#flushSoon()
+      send: (peer, frame, ignoreCredit) => {
+        if (this.#byNode.get(peer)?.send('topics', frame, ignoreCredit) === true) this.#flushSoon()
       },
     })
   }
@@ -114,36 +120,36 @@ export class DatabaseNetwork implements Network {
     await this.#table.open(this.#address)
     this.#events = events
     this.#receiving = this.#receive()
-    this.#unwatch = this.#table.watch((boxes, askedAt) => this.#seen(boxes, askedAt))
-    this.#lookWhenDue()
+    this.#unwatch = this.#table.watch((boxes, queriedAt) => this.#onMailboxes(boxes, queriedAt))
+    this.#schedulePoll()
   }
 
   connect(address: string): void {
     if (this.#dials.has(address)) return
     this.#dials.set(address, { isSought: true, nextAt: 0, failures: 0 })
-    this.#lookWhenDue()
+    this.#schedulePoll()
   }
 
   forget(address: string): void {
     this.#dials.delete(address)
   }
 
-  isSought(address: string): boolean {
+  isFirstContactPending(address: string): boolean {
     return this.#dials.get(address)?.isSought === true
   }
 
   disconnect(peer: string): void {
     const connection = this.#byNode.get(peer)
-    if (connection !== undefined) this.#end(connection, 'closed', true)
+    if (connection !== undefined) this.#closeConnection(connection, 'closed', true)
   }
 
-  send(peer: string, plane: Plane, frame: Uint8Array): boolean {
+  send(peer: string, channel: NetworkChannel, frame: Uint8Array): boolean {
     invariant(
-      frame.length > 0 && frame.length <= this.frameBytesMax[plane],
+      frame.length > 0 && frame.length <= this.frameBytesMax[channel],
       'a frame has a length that its plane allows',
     )
     const connection = this.#byNode.get(peer)
-    if (connection?.send(plane, frame) !== true) return false
+    if (connection?.send(channel, frame) !== true) return false
     this.#flushSoon()
     return true
   }
@@ -158,143 +164,144 @@ export class DatabaseNetwork implements Network {
     clearTimeout(this.#timer)
     this.#unwatch?.()
     // Final frames, such as the shutdown notice, may still be queued behind a message in flight.
-    this.#gather()
-    for (const { box, number } of this.#byBox.values()) this.#say(box, { kind: 'close', connection: number })
-    this.#byBox.clear()
+    this.#collectFrames()
+    for (const { box, number } of this.#byMailbox.values())
+      this.#enqueue(box, { kind: 'close', connection: number })
+    this.#byMailbox.clear()
     this.#byNode.clear()
-    const until = performance.now() + STOP_MS
+    const until = performance.now() + STOP_TIMEOUT_MS
     for (this.#flush(); this.#sending !== undefined && performance.now() < until; )
-      await Promise.race([this.#sending, sleep(REAL_TIME, STOP_MS)])
+      await Promise.race([this.#sending, sleep(REAL_TIME, STOP_TIMEOUT_MS)])
     await this.#table.close()
     await this.#receiving
   }
 
   // Dialling
 
-  #lookWhenDue(notBeforeMs = 0): void {
-    if (this.#events === undefined || this.#isLooking) return
+  #schedulePoll(notBeforeMs = 0): void {
+    if (this.#events === undefined || this.#isPolling) return
     clearTimeout(this.#timer)
     let next = Number.POSITIVE_INFINITY
     for (const { nextAt = next } of this.#dials.values()) next = Math.min(next, nextAt)
     if (next === Number.POSITIVE_INFINITY) return
-    const ms = Math.max(next, this.#lookedAt + LOOK_MS_MIN) - performance.now()
-    this.#timer = setTimeout(() => void this.#look(), Math.max(notBeforeMs, ms))
+    const ms = Math.max(next, this.#polledAt + POLL_INTERVAL_MS_MIN) - performance.now()
+    this.#timer = setTimeout(() => void this.#pollMailboxes(), Math.max(notBeforeMs, ms))
   }
 
-  async #look(): Promise<void> {
-    this.#isLooking = true
-    const askedAt = performance.now()
+  async #pollMailboxes(): Promise<void> {
+    this.#isPolling = true
+    const queriedAt = performance.now()
     const boxes = await this.#table.boxes().catch(() => undefined)
-    this.#isLooking = false
+    this.#isPolling = false
     // Keep the previous listing while the database is unreachable.
-    if (boxes === undefined) this.#lookWhenDue(RETRY_MS)
-    else this.#seen(boxes, askedAt)
+    if (boxes === undefined) this.#schedulePoll(RETRY_MS)
+    else this.#onMailboxes(boxes, queriedAt)
   }
 
-  #seen(boxes: ReadonlyMap<string, Box>, askedAt: number): void {
-    if (this.#events !== undefined && askedAt >= this.#lookedAt) {
-      this.#boxes = boxes
-      this.#lookedAt = askedAt
+  #onMailboxes(boxes: ReadonlyMap<string, MailboxInfo>, queriedAt: number): void {
+    if (this.#events !== undefined && queriedAt >= this.#polledAt) {
+      this.#mailboxes = boxes
+      this.#polledAt = queriedAt
       this.#dialAll()
     }
-    this.#lookWhenDue()
+    this.#schedulePoll()
   }
 
   #dialAll(): void {
-    const there = new Map([...this.#boxes.values()].map(box => [box.name, box]))
+    const byName = new Map([...this.#mailboxes.values()].map(box => [box.name, box]))
     let areGone = false
-    for (const connection of [...this.#byBox.values()]) {
+    for (const connection of [...this.#byMailbox.values()]) {
       // The listing may predate a connection that opened during the query.
-      if (connection.since >= this.#lookedAt) continue
-      const box = there.get(connection.box)
+      if (connection.since >= this.#polledAt) continue
+      const box = byName.get(connection.box)
       areGone ||= box === undefined
-      if (box === undefined) this.#end(connection, 'reset')
-      else if (box.isSilent) this.#end(connection, 'timeout')
+      if (box === undefined) this.#closeConnection(connection, 'reset')
+      else if (box.isSilent) this.#closeConnection(connection, 'timeout')
     }
     if (areGone) this.#table.clear().catch(() => undefined)
     const now = performance.now()
     for (const [box, { address, until }] of this.#hellos) {
-      if (there.has(box) && now < until) continue
+      if (byName.has(box) && now < until) continue
       this.#hellos.delete(box)
-      this.#failed(address, there.has(box) ? 'timeout' : 'refused')
+      this.#onDialFailed(address, byName.has(box) ? 'timeout' : 'refused')
     }
     for (const [address, dial] of this.#dials) if (now >= (dial.nextAt ?? now)) this.#dial(address, dial)
   }
 
   #dial(address: string, dial: Dial): void {
-    if (address === this.#address) return this.#failed(address, 'rejected')
-    const others = [...this.#boxes].filter(([at]) => at !== this.#address)
+    if (address === this.#address) return this.#onDialFailed(address, 'rejected')
+    const others = [...this.#mailboxes].filter(([at]) => at !== this.#address)
     const found = others.filter(([at]) => at === address || address === OTHERS_IN_DATABASE)
     const boxes = found.filter(([, { isSilent }]) => !isSilent).map(([, { name }]) => name)
-    if (boxes.length === 0) return this.#failed(address, found.length === 0 ? 'refused' : 'unreachable')
+    if (boxes.length === 0) return this.#onDialFailed(address, found.length === 0 ? 'refused' : 'unreachable')
     dial.nextAt = undefined
-    if (boxes.some(box => this.#byBox.has(box))) this.#reached(dial)
+    if (boxes.some(box => this.#byMailbox.has(box))) this.#onDialSucceeded(dial)
     for (const box of boxes) {
-      if (this.#byBox.has(box) || this.#hellos.has(box)) continue
+      if (this.#byMailbox.has(box) || this.#hellos.has(box)) continue
       const connection = Math.floor(this.#random.float() * 2 ** 32)
-      this.#hellos.set(box, { connection, address, until: performance.now() + HELLO_MS })
-      this.#say(box, { kind: 'hello', connection, node: this.self, address: this.#address })
+      this.#hellos.set(box, { connection, address, until: performance.now() + HELLO_TIMEOUT_MS })
+      this.#enqueue(box, { kind: 'hello', connection, node: this.self, address: this.#address })
     }
   }
 
-  #failed(address: string, why: DialFailure): void {
+  #onDialFailed(address: string, why: DialFailure): void {
     const dial = this.#dials.get(address)
     if (dial === undefined) return
     if (why !== 'timeout') dial.isSought = false
-    const most = backoffMs({ firstMs: BACKOFF_MS, mostMs: BACKOFF_MS_MAX }, dial.failures++)
+    const most = backoffMs({ firstMs: BACKOFF_MS, maxMs: BACKOFF_MS_MAX }, dial.failures++)
     dial.nextAt = performance.now() + most * (0.75 + this.#random.float() / 2)
     this.#events?.dialFailed(address, why)
   }
 
-  #reached(dial: Dial): void {
+  #onDialSucceeded(dial: Dial): void {
     dial.isSought = false
     dial.failures = 0
   }
 
   // Connections
 
-  #begin(connection: DatabaseConnection, address: string | undefined): void {
+  #addConnection(connection: DatabaseConnection, address: string | undefined): void {
     const { box, peer } = connection
     // An existing connection is stale, because the peer has dropped it or restarted.
-    for (const old of [this.#byBox.get(box), this.#byNode.get(peer)])
-      if (old !== undefined && this.#byBox.get(old.box) === old) this.#end(old, 'reset')
+    for (const old of [this.#byMailbox.get(box), this.#byNode.get(peer)])
+      if (old !== undefined && this.#byMailbox.get(old.box) === old) this.#closeConnection(old, 'reset')
     this.#hellos.delete(box)
-    this.#byBox.set(box, connection)
+    this.#byMailbox.set(box, connection)
     this.#byNode.set(peer, connection)
     for (const [at, dial] of this.#dials)
-      if (at === connection.address || at === OTHERS_IN_DATABASE) this.#reached(dial)
+      if (at === connection.address || at === OTHERS_IN_DATABASE) this.#onDialSucceeded(dial)
     this.topics.connected(peer)
     this.#events?.connected(peer, address)
   }
 
   /** Closes a connection. Set `deferEvents` inside a public method, so that its caller is not re-entered. */
-  #end(connection: DatabaseConnection, why: DisconnectReason, isInside = false): void {
+  #closeConnection(connection: DatabaseConnection, why: DisconnectReason, deferEvents = false): void {
     const { box, peer, number, address } = connection
-    this.#byBox.delete(box)
+    this.#byMailbox.delete(box)
     this.#byNode.delete(peer)
-    this.#say(box, { kind: 'close', connection: number })
+    this.#enqueue(box, { kind: 'close', connection: number })
     const dial = this.#dials.get(address)
     if (dial !== undefined) dial.nextAt = performance.now() + BACKOFF_MS
-    const tell = (): void => {
+    const notify = (): void => {
       this.topics.disconnected(peer)
       this.#events?.disconnected(peer, why)
-      this.#lookWhenDue()
+      this.#schedulePoll()
     }
-    if (isInside) queueMicrotask(tell)
-    else tell()
+    if (deferEvents) queueMicrotask(notify)
+    else notify()
   }
 
   async #receive(): Promise<void> {
     while (this.#events !== undefined) {
       try {
-        for (const message of await this.#table.receive()) this.#heard(message)
+        for (const message of await this.#table.receive()) this.#onMessage(message)
       } catch {
         await sleep(REAL_TIME, RETRY_MS)
       }
     }
   }
 
-  #heard({ from, bytes }: Message): void {
+  #onMessage({ from, bytes }: Message): void {
     const message = decodeMessage(bytes)
     if (message === undefined || this.#events === undefined) return
     switch (message.kind) {
@@ -305,8 +312,8 @@ export class DatabaseNetwork implements Network {
       case 'data':
         return this.#onData(from, message)
       case 'close': {
-        const connection = this.#byBox.get(from)
-        if (connection?.number === message.connection) this.#end(connection, 'closed')
+        const connection = this.#byMailbox.get(from)
+        if (connection?.number === message.connection) this.#closeConnection(connection, 'closed')
       }
     }
   }
@@ -316,35 +323,37 @@ export class DatabaseNetwork implements Network {
     // The hellos crossed and ours wins, so the peer will send the welcome.
     if (this.#hellos.has(box) && this.#table.box < box) return
     const welcome = { kind: 'welcome', connection: number, node: this.self, address: this.#address } as const
-    this.#say(box, welcome)
-    if (this.#byBox.get(box)?.number !== number)
-      this.#begin(new DatabaseConnection({ peer, box, address }, number), undefined)
+    this.#enqueue(box, welcome)
+    if (this.#byMailbox.get(box)?.number !== number)
+      this.#addConnection(new DatabaseConnection({ peer, box, address }, number), undefined)
   }
 
   #onWelcome(box: string, welcome: DatabaseMessage & { readonly kind: 'hello' | 'welcome' }): void {
     const { connection: number, node: peer, address } = welcome
     const hello = this.#hellos.get(box)
     if (hello?.connection === number)
-      this.#begin(new DatabaseConnection({ peer, box, address }, number), hello.address)
-    else if (this.#byBox.get(box)?.number !== number) this.#say(box, { kind: 'close', connection: number })
+      this.#addConnection(new DatabaseConnection({ peer, box, address }, number), hello.address)
+    else if (this.#byMailbox.get(box)?.number !== number)
+      this.#enqueue(box, { kind: 'close', connection: number })
   }
 
   #onData(box: string, data: DatabaseMessage & { readonly kind: 'data' }): void {
-    const connection = this.#byBox.get(box)
+    const connection = this.#byMailbox.get(box)
     if (connection?.number !== data.connection)
-      return this.#say(box, { kind: 'close', connection: data.connection })
-    const how = connection.takes(data.number)
+      return this.#enqueue(box, { kind: 'close', connection: data.connection })
+    const how = connection.acceptSequence(data.number)
     if (how === 'again') return
-    if (how === 'gap') return this.#end(connection, 'reset')
-    for (const channel of connection.confirmed(data.taken))
+    if (how === 'gap') return this.#closeConnection(connection, 'reset')
+    for (const channel of connection.acknowledge(data.taken))
       if (channel !== 'topics') this.#events?.drained(connection.peer, channel)
     for (const each of data.frames) {
       // An event handler may have closed the connection.
-      if (this.#byBox.get(box) !== connection) return
-      connection.took(each)
+      if (this.#byMailbox.get(box) !== connection) return
+      connection.countReceived(each)
       const channel = CHANNELS[each.channel] as Channel
       if (channel === 'topics') this.topics.received(connection.peer, each.frame)
-      else if (each.frame.length > this.frameBytesMax[channel]) return this.#end(connection, 'reset')
+      else if (each.frame.length > this.frameBytesMax[channel])
+        return this.#closeConnection(connection, 'reset')
       else this.#events?.frame(connection.peer, channel, each.frame)
     }
     if (connection.hasMessage) this.#flushSoon()
@@ -352,7 +361,7 @@ export class DatabaseNetwork implements Network {
 
   // Sending
 
-  #say(to: string, message: DatabaseMessage): void {
+  #enqueue(to: string, message: DatabaseMessage): void {
     this.#out.push({ to, bytes: encodeMessage(message) })
     this.#flushSoon()
   }
@@ -368,7 +377,7 @@ export class DatabaseNetwork implements Network {
 
   #flush(): void {
     if (this.#sending !== undefined) return
-    this.#gather()
+    this.#collectFrames()
     if (this.#out.length === 0) return
     const messages = this.#out
     this.#out = []
@@ -379,8 +388,8 @@ export class DatabaseNetwork implements Network {
   }
 
   /** Moves each connection's queued frames into outgoing messages. */
-  #gather(): void {
-    for (const connection of this.#byBox.values()) {
+  #collectFrames(): void {
+    for (const connection of this.#byMailbox.values()) {
       const { box: to, number } = connection
       while (connection.hasMessage) {
         const { number: at, taken, frames } = connection.next()
@@ -392,7 +401,7 @@ export class DatabaseNetwork implements Network {
 
   /** Retries until the messages are sent or the network stops. Receivers drop duplicates by sequence number. */
   async #deliver(messages: readonly OutgoingMessage[]): Promise<void> {
-    const tries = { pauseMs: RETRY_MS, mayPass: () => this.#stopped === undefined }
+    const tries = { pauseMs: RETRY_MS, isTransient: () => this.#stopped === undefined }
     await tryAgain(REAL_TIME, () => this.#table.send(messages), tries).catch(() => undefined)
   }
 }
@@ -404,7 +413,7 @@ export async function openDatabaseNetwork(
   credentials: Pick<Credentials, 'nodeKey'>,
   database: SharedDatabase,
 ): Promise<OpenedNetwork> {
-  const isFounded = await database.isFounded()
+  const isFounded = await database.isBootstrapped()
   const other = (await database.addresses()).find(address => !address.startsWith(`${DATABASE}:`))
   if (other !== undefined)
     throw new CarillonError(

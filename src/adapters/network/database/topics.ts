@@ -6,29 +6,29 @@
  *   u8 1, topic as UTF-8, payload                  a message
  */
 
-import { ByteReader, ByteWriter, CorruptBytes, readable } from '../../../lib/bytes.ts'
+import { ByteReader, ByteWriter, CorruptBytes, tryDecode } from '../../../lib/bytes.ts'
 import type { TopicEvents, Topics } from '../../../ports/network.ts'
 
-const WANTED = 0
+const SUBSCRIPTIONS = 0
 const MESSAGE = 1
 const NAME_BYTES_MAX = 1024
 
 interface TopicPeers {
   readonly peers: () => Iterable<string>
   /** May drop the frame under backpressure, unless `ignoreCredit` is set. */
-  readonly send: (peer: string, frame: Uint8Array, isSure: boolean) => void
+  readonly send: (peer: string, frame: Uint8Array, ignoreCredit: boolean) => void
 }
 
-type Received =
+type TopicFrame =
   | { readonly wanted: ReadonlySet<string> }
   | { readonly topic: string; readonly bytes: Uint8Array }
 
 export class DatabaseTopics implements Topics {
   readonly #peers: TopicPeers
   #events: TopicEvents | undefined
-  readonly #own = new Set<string>()
+  readonly #subscriptions = new Set<string>()
   /** Subscribed topics by peer ID. */
-  readonly #wanted = new Map<string, ReadonlySet<string>>()
+  readonly #peerSubscriptions = new Map<string, ReadonlySet<string>>()
 
   constructor(peers: TopicPeers) {
     this.#peers = peers
@@ -39,24 +39,24 @@ export class DatabaseTopics implements Topics {
   }
 
   subscribe(topic: string): void {
-    if (this.#own.has(topic)) return
-    this.#own.add(topic)
+    if (this.#subscriptions.has(topic)) return
+    this.#subscriptions.add(topic)
     for (const peer of this.#peers.peers()) this.connected(peer)
   }
 
   unsubscribe(topic: string): void {
-    if (!this.#own.delete(topic)) return
+    if (!this.#subscriptions.delete(topic)) return
     for (const peer of this.#peers.peers()) this.connected(peer)
   }
 
-  isHeard(topic: string): boolean {
-    for (const wanted of this.#wanted.values()) if (wanted.has(topic)) return true
+  hasSubscribers(topic: string): boolean {
+    for (const wanted of this.#peerSubscriptions.values()) if (wanted.has(topic)) return true
     return false
   }
 
   publish(topic: string, bytes: Uint8Array): void {
     let frame: Uint8Array | undefined
-    for (const [peer, wanted] of this.#wanted) {
+    for (const [peer, wanted] of this.#peerSubscriptions) {
       if (!wanted.has(topic)) continue
       frame ??= messageFrame(topic, bytes)
       this.#peers.send(peer, frame, false)
@@ -66,35 +66,35 @@ export class DatabaseTopics implements Topics {
   /** Sends this node's subscriptions to a peer. */
   connected(peer: string): void {
     const out = new ByteWriter()
-    out.u8(WANTED)
-    out.varuint(this.#own.size)
-    for (const topic of this.#own) out.utf8(topic)
+    out.u8(SUBSCRIPTIONS)
+    out.varuint(this.#subscriptions.size)
+    for (const topic of this.#subscriptions) out.utf8(topic)
     this.#peers.send(peer, out.take(), true)
   }
 
   disconnected(peer: string): void {
-    this.#set(peer, undefined)
+    this.#setPeerSubscriptions(peer, undefined)
   }
 
   received(peer: string, frame: Uint8Array): void {
-    const read = readable(() => readFrame(frame))
+    const read = tryDecode(() => readFrame(frame))
     if (read === undefined) return
-    if ('wanted' in read) this.#set(peer, read.wanted)
-    else if (this.#own.has(read.topic)) this.#events?.message(read.topic, read.bytes)
+    if ('wanted' in read) this.#setPeerSubscriptions(peer, read.wanted)
+    else if (this.#subscriptions.has(read.topic)) this.#events?.message(read.topic, read.bytes)
   }
 
-  #set(peer: string, wanted: ReadonlySet<string> | undefined): void {
-    const before = this.#wanted.get(peer) ?? new Set<string>()
+  #setPeerSubscriptions(peer: string, wanted: ReadonlySet<string> | undefined): void {
+    const before = this.#peerSubscriptions.get(peer) ?? new Set<string>()
     const after = wanted ?? new Set<string>()
     const changed = [...new Set([...before, ...after])].filter(
       topic => before.has(topic) !== after.has(topic),
     )
-    const heard = changed.filter(topic => this.isHeard(topic))
-    if (wanted === undefined) this.#wanted.delete(peer)
-    else this.#wanted.set(peer, wanted)
+    const heard = changed.filter(topic => this.hasSubscribers(topic))
+    if (wanted === undefined) this.#peerSubscriptions.delete(peer)
+    else this.#peerSubscriptions.set(peer, wanted)
     for (const topic of changed) {
-      const isHeard = this.isHeard(topic)
-      if (isHeard !== heard.includes(topic)) this.#events?.heard(topic, isHeard)
+      const isHeard = this.hasSubscribers(topic)
+      if (isHeard !== heard.includes(topic)) this.#events?.subscribersChanged(topic, isHeard)
     }
   }
 }
@@ -107,10 +107,10 @@ function messageFrame(topic: string, bytes: Uint8Array): Uint8Array {
   return out.take()
 }
 
-function readFrame(frame: Uint8Array): Received {
+function readFrame(frame: Uint8Array): TopicFrame {
   const reader = new ByteReader(frame)
   switch (reader.u8()) {
-    case WANTED: {
+    case SUBSCRIPTIONS: {
       const wanted = new Set<string>()
       for (let left = reader.varuint(); left > 0; left--) wanted.add(reader.utf8(NAME_BYTES_MAX))
       return { wanted }

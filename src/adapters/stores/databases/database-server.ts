@@ -49,17 +49,17 @@ export function installCommand(name: string, path = fileURLToPath(import.meta.ur
 /**
  * An error that an operator must fix, such as a wrong password. It is thrown only before the first successful write.
  */
-export class StartRefusal extends CarillonError {}
+export class DatabaseConfigError extends CarillonError {}
 
 /** The server did not respond in time, so an immediate retry would probably time out too. */
-export class SilentServer extends CarillonError {}
+export class DatabaseTimeoutError extends CarillonError {}
 
 /** Retries a read once after a connection error. The connection may have died while idle, so a new one may work. */
-export async function unlessLost<T>(read: () => Promise<T>): Promise<T> {
+export async function retryOnLostConnection<T>(read: () => Promise<T>): Promise<T> {
   try {
     return await read()
   } catch (error) {
-    if (!isCarillonError(error, 'STORE_UNREACHABLE') || error instanceof SilentServer) throw error
+    if (!isCarillonError(error, 'STORE_UNREACHABLE') || error instanceof DatabaseTimeoutError) throw error
     return read()
   }
 }
@@ -95,20 +95,20 @@ export class SharedServer<Server extends { close(): Promise<void> | void }> {
 }
 
 /** Interval between checks of in-flight statements. */
-const LOOK_MS = 500
+const CHECK_INTERVAL_MS = 500
 /** How long a statement may go unanswered before the server is probed. */
-const QUIET_MS = 1000
+const PROBE_AFTER_MS = 1000
 /** Minimum interval between probes. */
-const AGAIN_MS = 1000
+const PROBE_INTERVAL_MS = 1000
 /** A shorter probe timeout would mistake slow servers for dead ones. A longer one would delay errors. */
-const SILENT_MS = 3000
+const PROBE_TIMEOUT_MS = 3000
 /** How long a statement may go unanswered on a responsive server before its connection counts as lost. */
-const LOST_MS = 2000
+const CONNECTION_LOST_MS = 2000
 /** Assumed minimum throughput, which extends the timeout of large statements. */
 const BYTES_PER_MS = 1000
 const TIMEOUT_MS_MAX = 20_000
 /** A timeout grows if it expired less than this time, plus twice its own length, ago. */
-const SOON_MS = 5000
+const REPEAT_WINDOW_MS = 5000
 
 interface Statement<Connection> {
   /** Returns the statement's connection, or undefined while it is waiting for one. */
@@ -117,54 +117,54 @@ interface Statement<Connection> {
   readonly bytes: number
 }
 
-interface Waiting<Connection> extends Statement<Connection> {
+interface PendingStatement<Connection> extends Statement<Connection> {
   readonly since: number
   readonly giveUp: (error: CarillonError) => void
 }
 
-interface SilenceParts<Connection> {
+interface StallDetectorParts<Connection> {
   /** The database name for error messages. */
   readonly name: string
   /**
    * Probes the server on another connection. Resolves to the `late` connections whose statements the server is still
    * executing. Rejects if the server is unreachable or the probe times out.
    */
-  readonly ask: (timeoutMs: number, late: readonly Connection[]) => Promise<ReadonlySet<Connection>>
+  readonly probe: (timeoutMs: number, late: readonly Connection[]) => Promise<ReadonlySet<Connection>>
   /**
    * Called when statements are abandoned. Any connection without a response since the monotonic time `since` may be
    * dead too.
    */
-  readonly gaveUp: (since: number) => void
+  readonly onAbandoned: (since: number) => void
   /** Extra time for each statement, for backends whose probe cannot see all work in progress. */
   readonly patienceMs?: number
 }
 
 /** Detects statements that will never get a response. */
-export class SilenceWatch<Connection> {
-  readonly #parts: SilenceParts<Connection>
+export class StallDetector<Connection> {
+  readonly #parts: StallDetectorParts<Connection>
   /** In-flight statements, oldest first. */
-  readonly #waiting = new Set<Waiting<Connection>>()
-  #heardAt = Number.NEGATIVE_INFINITY
-  #askedAt = Number.NEGATIVE_INFINITY
-  readonly #silent = new GrowingTimeout(SILENT_MS)
-  readonly #lost = new GrowingTimeout(LOST_MS)
+  readonly #waiting = new Set<PendingStatement<Connection>>()
+  #lastResponseAt = Number.NEGATIVE_INFINITY
+  #probedAt = Number.NEGATIVE_INFINITY
+  readonly #probeTimeout = new GrowingTimeout(PROBE_TIMEOUT_MS)
+  readonly #lostTimeout = new GrowingTimeout(CONNECTION_LOST_MS)
   #timer: NodeJS.Timeout | undefined
-  #isAsking = false
+  #isProbing = false
 
-  constructor(parts: SilenceParts<Connection>) {
+  constructor(parts: StallDetectorParts<Connection>) {
     this.#parts = parts
   }
 
   /** Settles like `response`, or rejects with STORE_UNREACHABLE if the statement is abandoned. */
-  answered<T>(answer: Promise<T>, statement: Statement<Connection>): Promise<T> {
+  track<T>(response: Promise<T>, statement: Statement<Connection>): Promise<T> {
     return new Promise((resolve, reject) => {
       const waiting = { ...statement, since: performance.now(), giveUp: reject }
       this.#waiting.add(waiting)
-      this.#timer ??= setTimeout(() => this.#look(), LOOK_MS)
-      answer.then(
+      this.#timer ??= setTimeout(() => this.#check(), CHECK_INTERVAL_MS)
+      response.then(
         value => {
           this.#waiting.delete(waiting)
-          this.#heardAt = performance.now()
+          this.#lastResponseAt = performance.now()
           resolve(value)
         },
         error => {
@@ -180,80 +180,81 @@ export class SilenceWatch<Connection> {
     clearTimeout(this.#timer)
   }
 
-  #look(): void {
+  #check(): void {
     this.#timer = undefined
     const [oldest] = this.#waiting
     if (oldest === undefined) return
-    this.#timer = setTimeout(() => this.#look(), LOOK_MS)
+    this.#timer = setTimeout(() => this.#check(), CHECK_INTERVAL_MS)
     const now = performance.now()
-    if (!this.#isAsking && now - oldest.since >= QUIET_MS && now - this.#askedAt >= AGAIN_MS) void this.#ask()
+    if (!this.#isProbing && now - oldest.since >= PROBE_AFTER_MS && now - this.#probedAt >= PROBE_INTERVAL_MS)
+      void this.#probe()
   }
 
-  async #ask(): Promise<void> {
-    this.#isAsking = true
-    const askedAt = performance.now()
-    this.#askedAt = askedAt
-    const late = [...this.#waiting].filter(each => this.#isLate(each, askedAt))
+  async #probe(): Promise<void> {
+    this.#isProbing = true
+    const probedAt = performance.now()
+    this.#probedAt = probedAt
+    const late = [...this.#waiting].filter(each => this.#isLate(each, probedAt))
     const connections = late.flatMap(each => each.connection() ?? [])
     try {
-      const working = await this.#parts.ask(this.#silent.next(askedAt), connections)
-      this.#heardAt = performance.now()
+      const working = await this.#parts.probe(this.#probeTimeout.next(probedAt), connections)
+      this.#lastResponseAt = performance.now()
       this.#giveUpLost(late.filter(each => !working.has(each.connection() as Connection)))
     } catch (cause) {
       // The server is alive if any other statement got a response during the probe.
-      if (this.#heardAt < askedAt) this.#giveUpAll(cause)
+      if (this.#lastResponseAt < probedAt) this.#giveUpAll(cause)
     } finally {
-      this.#isAsking = false
+      this.#isProbing = false
     }
   }
 
-  #isLate({ since, bytes, connection }: Waiting<Connection>, now: number): boolean {
+  #isLate({ since, bytes, connection }: PendingStatement<Connection>, now: number): boolean {
     if (connection() === undefined) return false
-    return now - since >= this.#lost.next(now) + bytes / BYTES_PER_MS + (this.#parts.patienceMs ?? 0)
+    return now - since >= this.#lostTimeout.next(now) + bytes / BYTES_PER_MS + (this.#parts.patienceMs ?? 0)
   }
 
-  #giveUpLost(late: readonly Waiting<Connection>[]): void {
+  #giveUpLost(late: readonly PendingStatement<Connection>[]): void {
     const lost = late.filter(each => this.#waiting.has(each))
     if (lost.length === 0) return
-    this.#lost.gaveUp()
+    this.#lostTimeout.recordTimeout()
     const line = `Storage error at ${this.#parts.name}: a connection was dropped silently`
     this.#giveUp(lost, new CarillonError('STORE_UNREACHABLE', line))
   }
 
   #giveUpAll(cause: unknown): void {
-    this.#silent.gaveUp()
+    this.#probeTimeout.recordTimeout()
     const line = `Storage error at ${this.#parts.name}: the server is not responding`
-    this.#giveUp([...this.#waiting], new SilentServer('STORE_UNREACHABLE', line, { cause }))
+    this.#giveUp([...this.#waiting], new DatabaseTimeoutError('STORE_UNREACHABLE', line, { cause }))
   }
 
-  #giveUp(all: readonly Waiting<Connection>[], error: CarillonError): void {
+  #giveUp(all: readonly PendingStatement<Connection>[], error: CarillonError): void {
     let since = Number.POSITIVE_INFINITY
     for (const each of all) {
       this.#waiting.delete(each)
       since = Math.min(since, each.since)
     }
-    this.#parts.gaveUp(since)
+    this.#parts.onAbandoned(since)
     for (const { giveUp } of all) giveUp(error)
   }
 }
 
 /** A timeout that doubles when it expires repeatedly, and resets after a period without timeouts. */
 export class GrowingTimeout {
-  readonly #least: number
+  readonly #minMs: number
   #ms: number
   #gaveUpAt = Number.NEGATIVE_INFINITY
 
-  constructor(least: number) {
-    this.#least = least
-    this.#ms = least
+  constructor(minMs: number) {
+    this.#minMs = minMs
+    this.#ms = minMs
   }
 
   next(now: number): number {
-    const isSoon = now - this.#gaveUpAt < 2 * this.#ms + SOON_MS
-    return isSoon ? Math.min(2 * this.#ms, TIMEOUT_MS_MAX) : this.#least
+    const isSoon = now - this.#gaveUpAt < 2 * this.#ms + REPEAT_WINDOW_MS
+    return isSoon ? Math.min(2 * this.#ms, TIMEOUT_MS_MAX) : this.#minMs
   }
 
-  gaveUp(): void {
+  recordTimeout(): void {
     const now = performance.now()
     this.#ms = this.next(now)
     this.#gaveUpAt = now

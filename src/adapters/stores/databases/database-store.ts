@@ -7,11 +7,11 @@
  * server's garbage collection.
  */
 
-import { CarillonError, isPassing } from '../../../errors.ts'
+import { CarillonError, isTransientStoreError } from '../../../errors.ts'
 import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../../ports/store.ts'
-import { SharedServer, unlessLost } from './database-server.ts'
+import { retryOnLostConnection, SharedServer } from './database-server.ts'
 import { type Lease, LeasedWrites } from './lease.ts'
-import { RecentWrites, type Statement, type Step } from './recent-writes.ts'
+import { RecentWrites, type SequencedWrite, type Statement } from './recent-writes.ts'
 import { SharedDatabase } from './shared-database.ts'
 import { LEASE_OPTIONS, type LeaseOptions, takeSlot } from './slot-search.ts'
 import type { DatabaseSlots } from './slots.ts'
@@ -33,7 +33,7 @@ export interface Database {
   readonly slots: DatabaseSlots
   /** Creates tables and rejects unsafe server settings. Called before a slot is acquired. */
   prepare?(options: DatabaseStoreOptions): Promise<void>
-  entries(holding: Holding): Promise<SlotEntries>
+  entries(holding: SlotContext): Promise<SlotEntries>
   /** Queries free space, if the server exposes it. `full` is the error phrase for a server with no space left. */
   readonly space?: { readonly full: string; ask(): Promise<Space> } | undefined
   close(): Promise<void> | void
@@ -41,7 +41,7 @@ export interface Database {
 
 export type Connect = () => Promise<Database>
 
-export interface Holding {
+export interface SlotContext {
   readonly lease: Lease
   readonly options: DatabaseStoreOptions
   /** Repeats a read until its mark shows that it reflects all of this holder's writes (see recent-writes.ts). */
@@ -61,12 +61,12 @@ export interface SlotEntries<S extends Statement = Statement> {
   /** Time after which the server has synced a write without being asked. */
   readonly syncedMs?: number | undefined
   /** Builds a write statement. It copies the bytes, because the statement may be replayed later. */
-  writing(ops: readonly StoreOp[], sync: boolean): S
-  clearing(range: KeyRange): S
+  prepareWrite(ops: readonly StoreOp[], sync: boolean): S
+  prepareClear(range: KeyRange): S
   /** Executes a statement. Returns undefined if the previous write is missing or the epoch has changed. */
-  carryOut(step: Step<S>): Promise<Outcome | undefined>
+  execute(step: SequencedWrite<S>): Promise<Outcome | undefined>
   /** Executes and syncs the statements. Returns false if a previous write is missing or the epoch has changed. */
-  carryOutAll(steps: readonly Step<S>[]): Promise<boolean>
+  executeAll(steps: readonly SequencedWrite<S>[]): Promise<boolean>
   mark(): Promise<string>
   /**
    * Blocks statements from earlier epochs, for backends where raising the epoch is not enough. Resolves to the last
@@ -99,17 +99,17 @@ export class DatabaseStore implements Store {
 
   /** The number of the acquired slot, starting at 1. */
   get slot(): number {
-    return this.#opened().lease.slot
+    return this.#requireOpen().lease.slot
   }
 
   /** The database state that all nodes of the mesh share. */
   get shared(): SharedDatabase {
-    const { database, lease } = this.#opened()
+    const { database, lease } = this.#requireOpen()
     return new SharedDatabase(database.slots, lease)
   }
 
   /** Creates an unopened store that shares this store's connections. */
-  beside(options: Partial<LeaseOptions>): DatabaseStore {
+  createSibling(options: Partial<LeaseOptions>): DatabaseStore {
     return new DatabaseStore(this.#server, { ...this.#options, ...options })
   }
 
@@ -127,8 +127,8 @@ export class DatabaseStore implements Store {
         recent: new RecentWrites(lease.token, entries.base, entries.syncedMs),
         mark: () => entries.mark(),
         fence: entries.fence?.bind(entries),
-        write: step => entries.carryOut(step),
-        writeAll: steps => entries.carryOutAll(steps),
+        write: step => entries.execute(step),
+        writeAll: steps => entries.executeAll(steps),
         tell: options.tell,
       })
       this.#parts = { database, lease, entries, writes }
@@ -140,14 +140,14 @@ export class DatabaseStore implements Store {
   }
 
   async write(ops: readonly StoreOp[], { sync }: { readonly sync: boolean }): Promise<void> {
-    const { entries, writes } = this.#opened()
-    await writes.inTurn(() => writes.change(entries.writing(ops, sync)))
+    const { entries, writes } = this.#requireOpen()
+    await writes.enqueue(() => writes.change(entries.prepareWrite(ops, sync)))
   }
 
   async clear(range: KeyRange): Promise<void> {
-    const { entries, writes } = this.#opened()
-    await writes.inTurn(async () => {
-      while ((await writes.change(entries.clearing(range))) !== 'done');
+    const { entries, writes } = this.#requireOpen()
+    await writes.enqueue(async () => {
+      while ((await writes.change(entries.prepareClear(range))) !== 'done');
     })
   }
 
@@ -156,11 +156,11 @@ export class DatabaseStore implements Store {
   }
 
   async getMany(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
-    return keys.length === 0 ? [] : this.#opened().entries.values(keys)
+    return keys.length === 0 ? [] : this.#requireOpen().entries.values(keys)
   }
 
   cursor(options: CursorOptions): StoreCursor {
-    const { entries } = this.#opened()
+    const { entries } = this.#requireOpen()
     const { gte, lt, reverse = false, values = true } = options
     let unread: Required<CursorOptions> | undefined = { gte, lt, reverse, values }
     return {
@@ -187,7 +187,7 @@ export class DatabaseStore implements Store {
   }
 
   async reopen(): Promise<void> {
-    const { database, writes } = this.#opened()
+    const { database, writes } = this.#requireOpen()
     const { space, slots } = database
     await writes.reopen(async () => {
       if (space !== undefined && (await space.ask()).freeBytes <= 0)
@@ -203,13 +203,13 @@ export class DatabaseStore implements Store {
    * permanently.
    */
   async space(): Promise<Space> {
-    const { database, lease, writes } = this.#opened()
+    const { database, lease, writes } = this.#requireOpen()
     lease.check()
     writes.check()
     try {
       this.#space = (await database.space?.ask()) ?? UNBOUNDED
     } catch (error) {
-      if (!isPassing(error)) throw error
+      if (!isTransientStoreError(error)) throw error
     }
     return this.#space
   }
@@ -222,21 +222,21 @@ export class DatabaseStore implements Store {
   async #close(): Promise<void> {
     if (this.#parts === undefined) return
     const { lease, writes } = this.#parts
-    await writes.ended()
+    await writes.drained()
     await lease.release()
     await this.#server.release()
   }
 
-  #opened(): Parts {
+  #requireOpen(): Parts {
     if (this.#parts !== undefined && this.#closed === undefined) return this.#parts
     throw new CarillonError('CLOSED', 'The storage backend is not open.')
   }
 
   async #read<T>(read: () => Promise<{ readonly mark: string; readonly found: T }>): Promise<T> {
-    const { lease, writes } = this.#opened()
+    const { lease, writes } = this.#requireOpen()
     const { found } = await writes.read(() => {
       lease.check()
-      return unlessLost(read)
+      return retryOnLostConnection(read)
     })
     return found
   }

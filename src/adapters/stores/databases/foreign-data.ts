@@ -32,12 +32,12 @@ export async function readRedis(url: string, use: Use<RedisReader>): Promise<voi
   const { redisDriver } = await import('./redis/server.ts')
   const { createClient } = await redisDriver('the source')
   const socket = { connectTimeout: CONNECT_MS, socketTimeout: SILENCE_MS, reconnectStrategy: false } as const
-  const asked = askerOf(url)
-  const client = await asked(async () => createClient({ url, socket }))
+  const wrapErrors = createErrorWrapper(url)
+  const client = await wrapErrors(async () => createClient({ url, socket }))
   // Ignore the event, because pending commands reject with the same error.
   client.on('error', () => undefined)
   try {
-    await asked(() => client.connect())
+    await wrapErrors(() => client.connect())
     const keys = async (pattern: string): Promise<string[]> => {
       const found = new Set<string>()
       for await (const some of client.scanIterator({ MATCH: pattern, COUNT: 1000 }))
@@ -57,11 +57,11 @@ export async function readRedis(url: string, use: Use<RedisReader>): Promise<voi
     }
     const reader: RedisReader = {
       isShard,
-      count: key => asked(() => client.zCard(key)),
-      keys: pattern => asked(() => keys(pattern)),
-      hash: key => asked(() => client.hGetAll(key)),
-      list: key => asked(() => client.lRange(key, 0, -1)),
-      scores: key => asked(() => client.zRangeWithScores(key, 0, -1)),
+      count: key => wrapErrors(() => client.zCard(key)),
+      keys: pattern => wrapErrors(() => keys(pattern)),
+      hash: key => wrapErrors(() => client.hGetAll(key)),
+      list: key => wrapErrors(() => client.lRange(key, 0, -1)),
+      scores: key => wrapErrors(() => client.zRangeWithScores(key, 0, -1)),
     }
     await use(reader, databaseName(url))
   } finally {
@@ -78,17 +78,17 @@ export async function readPostgres(
   checkUrl(url, /^postgres(?:ql)?:$/, 'postgres://USER@HOST/DATABASE')
   const { postgresDriver } = await import('./postgres/database.ts')
   const { Client } = await postgresDriver('the source')
-  const asked = askerOf(url)
+  const wrapErrors = createErrorWrapper(url)
   const limits = { connectionTimeoutMillis: CONNECT_MS, query_timeout: SILENCE_MS }
-  const client = await asked(async () => new Client({ connectionString: url, ...limits }))
+  const client = await wrapErrors(async () => new Client({ connectionString: url, ...limits }))
   client.on('error', () => undefined)
   try {
-    await asked(() => client.connect())
-    await asked(() => client.query('BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY'))
+    await wrapErrors(() => client.connect())
+    await wrapErrors(() => client.query('BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY'))
     // With this setting, a query that row-level security would filter fails instead of returning fewer rows.
-    await asked(() => client.query('SET LOCAL row_security = off'))
+    await wrapErrors(() => client.query('SET LOCAL row_security = off'))
     const rows: PostgresReader['rows'] = (schema, table, where = 'true') =>
-      asked(async () => {
+      wrapErrors(async () => {
         const name = `${client.escapeIdentifier(schema)}.${client.escapeIdentifier(table)}`
         const known = await client.query('SELECT to_regclass($1) AS found', [name])
         if (known.rows[0].found === null) return undefined
@@ -107,9 +107,9 @@ function checkUrl(url: string, protocol: RegExp, example: string): void {
 }
 
 /** Adds the database name to driver errors. The original error is not kept as `cause`, because it may quote the URL's secrets. */
-function askerOf(url: string): <T>(ask: () => Promise<T>) => Promise<T> {
-  return ask =>
-    ask().catch((cause: unknown) => {
+function createErrorWrapper(url: string): <T>(request: () => Promise<T>) => Promise<T> {
+  return request =>
+    request().catch((cause: unknown) => {
       if (isCarillonError(cause)) throw cause
       const { message, code } = cause as NodeJS.ErrnoException
       const advice =

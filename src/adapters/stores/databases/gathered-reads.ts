@@ -3,36 +3,36 @@
  * queries each of 256 ranges. A read never waits beyond the current turn.
  */
 
-interface Waiting<Question, Answer> {
-  readonly question: Question
-  readonly resolve: (answer: Answer) => void
+interface PendingRead<Query, Result> {
+  readonly query: Query
+  readonly resolve: (result: Result) => void
   readonly reject: (error: unknown) => void
 }
 
-interface GatheredReadsParts<Question, Answer> {
+interface ReadBatcherParts<Query, Result> {
   /** Returns one result per query, in the same order. */
-  readonly read: (questions: readonly Question[]) => Promise<readonly Answer[]>
+  readonly read: (queries: readonly Query[]) => Promise<readonly Result[]>
   /** Returns the maximum number of entries in a query's result. */
-  readonly sizeOf: (question: Question) => number
+  readonly sizeOf: (query: Query) => number
   /** A batch is sent immediately once it covers this many entries. */
   readonly sizeMax: number
 }
 
-export class GatheredReads<Question, Answer> {
-  readonly #parts: GatheredReadsParts<Question, Answer>
-  #waiting: Array<Waiting<Question, Answer>> = []
+export class ReadBatcher<Query, Result> {
+  readonly #parts: ReadBatcherParts<Query, Result>
+  #waiting: Array<PendingRead<Query, Result>> = []
   #size = 0
 
-  constructor(parts: GatheredReadsParts<Question, Answer>) {
+  constructor(parts: ReadBatcherParts<Query, Result>) {
     this.#parts = parts
   }
 
-  ask(question: Question): Promise<Answer> {
+  load(query: Query): Promise<Result> {
     return new Promise((resolve, reject) => {
       // Send after all microtasks of this turn have run.
       if (this.#waiting.length === 0) queueMicrotask(() => process.nextTick(() => this.#send()))
-      this.#waiting.push({ question, resolve, reject })
-      this.#size += this.#parts.sizeOf(question)
+      this.#waiting.push({ query, resolve, reject })
+      this.#size += this.#parts.sizeOf(query)
       if (this.#size >= this.#parts.sizeMax) this.#send()
     })
   }
@@ -42,9 +42,9 @@ export class GatheredReads<Question, Answer> {
     if (waiting.length === 0) return
     this.#waiting = []
     this.#size = 0
-    this.#parts.read(waiting.map(({ question }) => question)).then(
-      answers => {
-        for (const [at, { resolve }] of waiting.entries()) resolve(answers[at] as Answer)
+    this.#parts.read(waiting.map(({ query }) => query)).then(
+      results => {
+        for (const [at, { resolve }] of waiting.entries()) resolve(results[at] as Result)
       },
       error => {
         for (const { reject } of waiting) reject(error)

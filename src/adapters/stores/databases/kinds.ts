@@ -25,18 +25,18 @@ export const DATABASE_KINDS: readonly DatabaseKind[] = [
   {
     name: 'MongoDB',
     schemes: ['mongodb', 'mongodb+srv'],
-    load: () => overRecords(import('./mongodb/driver.ts')),
+    load: () => loadRecordBackend(import('./mongodb/driver.ts')),
   },
   {
     name: 'Cassandra',
     schemes: ['cassandra'],
     load: async () => (await import('./cassandra/database.ts')).cassandraDatabase,
   },
-  { name: 'etcd', schemes: ['etcd', 'etcds'], load: () => overRecords(import('./etcd/driver.ts')) },
+  { name: 'etcd', schemes: ['etcd', 'etcds'], load: () => loadRecordBackend(import('./etcd/driver.ts')) },
 ]
 
 /** Returns undefined if the URL does not name a supported database. */
-export function kindOf(url: string): DatabaseKind | undefined {
+export function databaseKindOf(url: string): DatabaseKind | undefined {
   const scheme = /^([^:/]+):\/\//.exec(url)?.[1]?.toLowerCase() ?? ''
   return DATABASE_KINDS.find(({ schemes }) => schemes.includes(scheme))
 }
@@ -46,13 +46,13 @@ export async function databaseStore(
   url: string,
   options: Partial<DatabaseStoreOptions> = {},
 ): Promise<DatabaseStore> {
-  const kind = kindOf(url)
+  const kind = databaseKindOf(url)
   invariant(kind !== undefined, 'the URL of a store was checked')
   const [database, { DatabaseStore }] = await Promise.all([kind.load(), import('./database-store.ts')])
   return new DatabaseStore(database(url), options)
 }
 
-async function overRecords(
+async function loadRecordBackend(
   driver: Promise<{ connect(url: string): Promise<RecordDriver> }>,
 ): Promise<(url: string) => Connect> {
   const [{ connect }, { recordDatabase }] = await Promise.all([driver, import('./records/database.ts')])

@@ -9,14 +9,14 @@
  * holder reacquires the slot, and LeasedWrites restores the missing writes.
  */
 
-import { CarillonError, isCarillonError, isPassing } from '../../../errors.ts'
-import { hasEnded, holderText, thisProcess } from '../../system/process-identity.ts'
-import { SilentServer } from './database-server.ts'
-import type { RecentWrites, Statement, Step } from './recent-writes.ts'
+import { CarillonError, isCarillonError, isTransientStoreError } from '../../../errors.ts'
+import { hasProcessExited, holderText, thisProcess } from '../../system/process-identity.ts'
+import { DatabaseTimeoutError } from './database-server.ts'
+import type { RecentWrites, SequencedWrite, Statement } from './recent-writes.ts'
 import type { DatabaseSlots, KnownSlot } from './slots.ts'
 
 /** A longer gap between renewals indicates a database outage, which may have affected other nodes too. */
-const GAP_MS = 2500
+const OUTAGE_GAP_MS = 2500
 /**
  * After startup or an outage, other nodes get time to reconnect. That time equals the outage, clamped to these bounds.
  */
@@ -24,7 +24,7 @@ const STEADY_MS_MIN = 3000
 const STEADY_MS_MAX = 15_000
 
 /** Receives a slot listing that is at least as recent as `queriedAt` (monotonic milliseconds). */
-export type SlotsWatcher = (slots: readonly KnownSlot[], askedAt: number) => void
+export type SlotsWatcher = (slots: readonly KnownSlot[], queriedAt: number) => void
 
 export class Lease {
   readonly slot: number
@@ -36,7 +36,7 @@ export class Lease {
   readonly #takenAt = new Date().toISOString()
   /** The announced addresses, or undefined for a standalone node. */
   #addresses: readonly string[] | undefined
-  #lost: CarillonError | undefined
+  #lostError: CarillonError | undefined
   #isReleased = false
   #renewedAt = performance.now()
   /** The time by which every other live holder should have renewed its lease. */
@@ -52,16 +52,17 @@ export class Lease {
     this.token = token
     this.#epoch = epoch
     this.#renewal = new LeaseRenewal(renewMs, async () => {
-      const askedAt = performance.now()
+      const queriedAt = performance.now()
       const renewal = await databaseSlots.renew(slot, token, this.watchers.size > 0)
-      if (renewal === undefined && !(await this.#takeAgain())) await this.lost()
+      if (renewal === undefined && !(await this.#reacquire())) await this.markLost()
       const now = performance.now()
       const gapMs = now - this.#renewedAt
-      if (gapMs > GAP_MS) this.#steadyFrom = now + Math.max(STEADY_MS_MIN, Math.min(STEADY_MS_MAX, gapMs))
+      if (gapMs > OUTAGE_GAP_MS)
+        this.#steadyFrom = now + Math.max(STEADY_MS_MIN, Math.min(STEADY_MS_MAX, gapMs))
       this.#renewedAt = now
       // Do not await the callback, because restoring lost writes can take longer than the lease.
       void this.renewed(renewal?.mark)
-      if (renewal?.slots !== undefined) for (const watcher of this.watchers) watcher(renewal.slots, askedAt)
+      if (renewal?.slots !== undefined) for (const watcher of this.watchers) watcher(renewal.slots, queriedAt)
     })
   }
 
@@ -71,7 +72,7 @@ export class Lease {
    */
   get isSteady(): boolean {
     const now = performance.now()
-    return now - this.#renewedAt <= GAP_MS && now >= this.#steadyFrom
+    return now - this.#renewedAt <= OUTAGE_GAP_MS && now >= this.#steadyFrom
   }
 
   /** The fencing epoch that every write must include. */
@@ -82,7 +83,7 @@ export class Lease {
 
   /** Throws STORE_LOCKED if another node is known to have taken the slot. */
   check(): void {
-    if (this.#lost !== undefined) throw this.#lost
+    if (this.#lostError !== undefined) throw this.#lostError
   }
 
   /** Raises the epoch so that in-flight writes can no longer apply. Rejects with STORE_LOCKED if the slot was lost. */
@@ -90,8 +91,8 @@ export class Lease {
     for (let isOlder = false; ; isOlder = true) {
       const epoch =
         (await this.#databaseSlots.raiseEpoch(this.slot, this.token)) ??
-        ((await this.#takeAgain()) ? '0' : undefined)
-      if (epoch === undefined) throw await this.lost()
+        ((await this.#reacquire()) ? '0' : undefined)
+      if (epoch === undefined) throw await this.markLost()
       if (BigInt(epoch) <= BigInt(this.#epoch)) continue
       this.#epoch = epoch
       if (isOlder && this.#addresses !== undefined) await this.announce(this.#addresses)
@@ -103,13 +104,13 @@ export class Lease {
    * Reacquires the slot after a database rollback. Returns false if there is a newer holder or this lease was released.
    * Rejects while the previous holder's restored lease is still valid.
    */
-  async #takeAgain(): Promise<boolean> {
+  async #reacquire(): Promise<boolean> {
     const { slot, token } = this
     const known = (await this.#databaseSlots.all()).find(each => each.slot === slot)
     const other = known?.held?.holder
     if (known !== undefined && BigInt(known.epoch) > BigInt(this.#epoch)) return false
     if (this.#isReleased || (other !== undefined && other.since > this.#takenAt)) return false
-    const dead = other !== undefined && hasEnded(other) ? (known?.epoch ?? '0') : '0'
+    const dead = other !== undefined && hasProcessExited(other) ? (known?.epoch ?? '0') : '0'
     const asMesh = this.#addresses !== undefined
     if ((await this.#databaseSlots.take(slot, { token, holder: thisProcess(), dead, asMesh })) !== undefined)
       return true
@@ -120,16 +121,16 @@ export class Lease {
   }
 
   /** Records that another node has taken the slot, and returns the error to throw. */
-  async lost(): Promise<CarillonError> {
+  async markLost(): Promise<CarillonError> {
     this.#renewal.stop()
-    if (this.#lost !== undefined) return this.#lost
+    if (this.#lostError !== undefined) return this.#lostError
     const held = await this.#databaseSlots.held(this.slot).catch(() => [])
     const other = held.find(({ slot }) => slot === this.slot)
-    this.#lost ??= new CarillonError(
+    this.#lostError ??= new CarillonError(
       'STORE_LOCKED',
       `This node did not renew its database lock in time, so ${slotText(this.slot, this.#databaseSlots)} was taken by ${other === undefined ? 'another node' : holderText(other.holder)}. That node now runs the tasks that this node had accepted.`,
     )
-    return this.#lost
+    return this.#lostError
   }
 
   /** Publishes this node's addresses to other holders until the lease is released. */
@@ -142,7 +143,7 @@ export class Lease {
   async release(): Promise<void> {
     this.#isReleased = true
     this.#renewal.stop()
-    if (this.#lost !== undefined) return
+    if (this.#lostError !== undefined) return
     // If the release fails, the lease simply expires.
     await this.#databaseSlots.release(this.slot, this.token).catch(() => undefined)
   }
@@ -187,7 +188,7 @@ class LeaseRenewal {
   }
 }
 
-interface LeasedWritesParts<S extends Statement, Answer> {
+interface LeasedWritesParts<S extends Statement, Result> {
   /** The database name for error messages. */
   readonly name: string
   readonly lease: Pick<Lease, 'raiseEpoch' | 'renewed'>
@@ -197,16 +198,16 @@ interface LeasedWritesParts<S extends Statement, Answer> {
   /** Replaces `mark` after an epoch change, for backends that need an extra step to block earlier statements. */
   readonly fence?: (() => Promise<string>) | undefined
   /** Executes a write. Returns undefined without writing if the previous write is missing or the epoch has changed. */
-  readonly write: (step: Step<S>) => Promise<Answer | undefined>
+  readonly write: (step: SequencedWrite<S>) => Promise<Result | undefined>
   /** Executes and syncs the writes in order. Returns false if a previous write is missing or the epoch has changed. */
-  readonly writeAll: (steps: readonly Step<S>[]) => Promise<boolean>
+  readonly writeAll: (steps: readonly SequencedWrite<S>[]) => Promise<boolean>
   readonly tell: (line: string) => void
 }
 
 /**
  * Maximum attempts to restore writes. An attempt fails if a delayed statement intervenes, and at most one is in flight.
  */
-const TRIES = 5
+const RESTORE_ATTEMPTS_MAX = 5
 
 /**
  * Serializes a database store's writes. After a write fails, all writes fail until the store is reopened.
@@ -219,23 +220,23 @@ const TRIES = 5
  * Each write also carries the lease's epoch. The epoch is raised only between writes. Otherwise, a concurrent write
  * with the old epoch would look as if the node had lost its slot.
  */
-export class LeasedWrites<S extends Statement, Answer> {
-  readonly #parts: LeasedWritesParts<S, Answer>
+export class LeasedWrites<S extends Statement, Result> {
+  readonly #parts: LeasedWritesParts<S, Result>
   /** The tail of the write queue. */
   #last: Promise<unknown> = Promise.resolve()
   /** The error that blocks all writes until `reopen` succeeds. */
   #failure: CarillonError | undefined
-  #isLooking = false
+  #isVerifying = false
   #restores = 0
 
-  constructor(parts: LeasedWritesParts<S, Answer>) {
+  constructor(parts: LeasedWritesParts<S, Result>) {
     this.#parts = parts
     // Check for lost writes on every renewal. Otherwise an idle node could exit without restoring them.
-    parts.lease.renewed = mark => this.#look(mark)
+    parts.lease.renewed = mark => this.#verifyWrites(mark)
   }
 
-  inTurn(write: () => Promise<unknown>): Promise<void> {
-    return this.#after(async () => {
+  enqueue(write: () => Promise<unknown>): Promise<void> {
+    return this.#chain(async () => {
       if (this.#failure !== undefined) throw this.#failure
       try {
         await write()
@@ -247,17 +248,17 @@ export class LeasedWrites<S extends Statement, Answer> {
   }
 
   /** Executes a statement from within `enqueue`. Resolves to undefined if it was applied but its result is unknown. */
-  async change(statement: S): Promise<Answer | undefined> {
+  async change(statement: S): Promise<Result | undefined> {
     const { recent, write } = this.#parts
     const step = recent.add(statement)
     try {
-      const answer = await write(step)
-      if (answer !== undefined) {
-        recent.carriedOut(step)
-        return answer
+      const result = await write(step)
+      if (result !== undefined) {
+        recent.markApplied(step)
+        return result
       }
     } catch (error) {
-      if (!isCarillonError(error, 'STORE_UNREACHABLE') || error instanceof SilentServer) throw error
+      if (!isCarillonError(error, 'STORE_UNREACHABLE') || error instanceof DatabaseTimeoutError) throw error
     }
     await this.#restore()
     return undefined
@@ -272,14 +273,14 @@ export class LeasedWrites<S extends Statement, Answer> {
       const found = await read()
       if (recent.numberOf(found.mark) >= written) return found
       // One restore is enough for all concurrent reads.
-      await this.inTurn(async () => restores === this.#restores && this.#restore())
+      await this.enqueue(async () => restores === this.#restores && this.#restore())
     }
   }
 
   /** Resumes writing after a transient error. `check` should reject while the error persists. */
   async reopen(check?: () => Promise<void>): Promise<void> {
     this.check()
-    return this.#after(async () => {
+    return this.#chain(async () => {
       await check?.()
       await this.#restore('without the one that failed')
       this.#failure = undefined
@@ -288,27 +289,28 @@ export class LeasedWrites<S extends Statement, Answer> {
 
   /** Throws if writes have failed permanently. */
   check(): void {
-    if (this.#failure !== undefined && !isPassing(this.#failure)) throw this.#failure
+    if (this.#failure !== undefined && !isTransientStoreError(this.#failure)) throw this.#failure
   }
 
   /** Resolves once all queued writes have finished. */
-  async ended(): Promise<void> {
+  async drained(): Promise<void> {
     await this.#last
   }
 
   /** Fences out delayed statements and replays any writes that the server is missing. */
   async #restore(how?: 'without the one that failed'): Promise<void> {
     const { name, lease, recent, mark, fence = mark, writeAll, tell } = this.#parts
-    for (let tries = 0; tries < TRIES; tries++) {
+    for (let tries = 0; tries < RESTORE_ATTEMPTS_MAX; tries++) {
       await lease.raiseEpoch()
-      const there = await fence()
-      if (how !== undefined && recent.pending?.mark !== there) recent.withdrawPending()
-      const missing = recent.after(there)
-      if (missing === undefined) throw rolledBack(name)
+      const serverMark = await fence()
+      if (how !== undefined && recent.pending?.mark !== serverMark) recent.withdrawPending()
+      const missing = recent.missingAfter(serverMark)
+      if (missing === undefined) throw rolledBackError(name)
       if (missing.length > 0 && !(await writeAll(missing))) continue
       const lost = missing.filter(({ number }) => number <= recent.written)
-      const last = missing.length > 0 ? { ...(missing.at(-1) as Step<S>), sync: true } : recent.pending
-      if (last !== undefined) recent.carriedOut(last)
+      const last =
+        missing.length > 0 ? { ...(missing.at(-1) as SequencedWrite<S>), sync: true } : recent.pending
+      if (last !== undefined) recent.markApplied(last)
       if (lost.length > 0) tell(restoredLine(name, lost))
       this.#restores++
       return
@@ -319,10 +321,10 @@ export class LeasedWrites<S extends Statement, Answer> {
     )
   }
 
-  async #look(seen: string | undefined): Promise<void> {
+  async #verifyWrites(seen: string | undefined): Promise<void> {
     const { recent, mark } = this.#parts
-    if (this.#failure !== undefined || this.#isLooking) return
-    this.#isLooking = true
+    if (this.#failure !== undefined || this.#isVerifying) return
+    this.#isVerifying = true
     try {
       // The renewal's mark may predate a recent write, so read the mark again before restoring anything.
       if (seen === undefined || recent.numberOf(seen) < recent.written)
@@ -333,26 +335,26 @@ export class LeasedWrites<S extends Statement, Answer> {
       // The next write reports the error if it persists.
       if (!isCarillonError(error)) throw error
     } finally {
-      this.#isLooking = false
+      this.#isVerifying = false
     }
   }
 
-  #after(work: () => Promise<void>): Promise<void> {
+  #chain(work: () => Promise<void>): Promise<void> {
     const done = this.#last.then(work)
     this.#last = done.catch(() => undefined)
     return done
   }
 }
 
-function rolledBack(name: string): CarillonError {
+function rolledBackError(name: string): CarillonError {
   return new CarillonError(
     'STORE_ROLLED_BACK',
     `The database ${name} was rolled back and lost recent writes, too many for this node to write again. Restart the node to continue with the remaining data.`,
   )
 }
 
-function restoredLine(name: string, lost: readonly Step<Statement>[]): string {
-  const timeOf = (step: Step<Statement> | undefined): string =>
+function restoredLine(name: string, lost: readonly SequencedWrite<Statement>[]): string {
+  const timeOf = (step: SequencedWrite<Statement> | undefined): string =>
     new Date(performance.timeOrigin + (step?.at ?? 0)).toISOString()
   return `The database ${name} lost the writes from ${timeOf(lost[0])} to ${timeOf(lost.at(-1))}. This node has written them again.`
 }

@@ -5,13 +5,13 @@ const POLL_MS_MIN = 10
 const POLL_MS_MAX = 200
 const POLL_GROWTH = 1.2
 
-export class MessageWait {
+export class PollBackoff {
   #pollMs = POLL_MS_MIN
   /** Ends the wait, if there is one. */
   wake: () => void = () => undefined
 
   /** Resets the interval to its minimum, because more messages are likely. */
-  shorten(): void {
+  reset(): void {
     this.#pollMs = POLL_MS_MIN
   }
 

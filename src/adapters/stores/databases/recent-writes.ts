@@ -13,7 +13,7 @@ export interface Statement {
 }
 
 /** A statement with its position in the write sequence. */
-export interface Step<S extends Statement> {
+export interface SequencedWrite<S extends Statement> {
   readonly statement: S
   readonly number: number
   readonly mark: string
@@ -26,9 +26,9 @@ export interface Step<S extends Statement> {
 
 /** The memory budget for retained writes. A failover to a replica that lags by more loses writes permanently. */
 const BYTES_MAX = 32 * 1024 * 1024
-const KEPT_MS = 60_000
+const RETENTION_MS = 60_000
 /** Approximate memory overhead per retained write. */
-const STEP_BYTES = 500
+const WRITE_OVERHEAD_BYTES = 500
 
 export class RecentWrites<S extends Statement> {
   readonly #holder: string
@@ -37,10 +37,10 @@ export class RecentWrites<S extends Statement> {
   /** Time after which the server has synced a write without being asked. */
   readonly #syncedMs: number
   /** Retained writes by sequence number. */
-  readonly #steps = new Map<number, Step<S>>()
+  readonly #writes = new Map<number, SequencedWrite<S>>()
   #count = 0
   /** The sequence number of the last discarded write. */
-  #gone = 0
+  #discardedThrough = 0
   #lastMark: string
   #bytes = 0
   #unsyncedBytes = 0
@@ -55,8 +55,8 @@ export class RecentWrites<S extends Statement> {
     this.#syncedMs = syncedMs
   }
 
-  add(statement: S): Step<S> {
-    const bytes = statement.bytes + STEP_BYTES
+  add(statement: S): SequencedWrite<S> {
+    const bytes = statement.bytes + WRITE_OVERHEAD_BYTES
     this.#bytes += bytes
     this.#unsyncedBytes += bytes
     // Unsynced writes cannot be discarded, so force a sync to bound memory use.
@@ -65,12 +65,12 @@ export class RecentWrites<S extends Statement> {
     const mark = `${this.#holder} ${number}`
     const step = { statement, number, mark, before: this.#lastMark, sync, at: performance.now() }
     this.#lastMark = mark
-    this.#steps.set(number, step)
+    this.#writes.set(number, step)
     return step
   }
 
   /** Records that the server has applied this write and all earlier ones. */
-  carriedOut({ number, sync }: Pick<Step<S>, 'number' | 'sync'>): void {
+  markApplied({ number, sync }: Pick<SequencedWrite<S>, 'number' | 'sync'>): void {
     this.written = number
     if (!sync) return
     this.#synced = number
@@ -84,18 +84,18 @@ export class RecentWrites<S extends Statement> {
    */
   trim(): void {
     const now = performance.now()
-    for (const { number, statement, at } of this.#steps.values()) {
+    for (const { number, statement, at } of this.#writes.values()) {
       const isSynced = number <= this.#synced || (number <= this.written && now - at > this.#syncedMs)
-      if (!isSynced || (this.#bytes <= BYTES_MAX && now - at <= KEPT_MS)) return
-      this.#bytes -= statement.bytes + STEP_BYTES
-      this.#steps.delete(number)
-      this.#gone = number
+      if (!isSynced || (this.#bytes <= BYTES_MAX && now - at <= RETENTION_MS)) return
+      this.#bytes -= statement.bytes + WRITE_OVERHEAD_BYTES
+      this.#writes.delete(number)
+      this.#discardedThrough = number
     }
   }
 
   /** The latest write, if the server has not confirmed it yet. */
-  get pending(): Step<S> | undefined {
-    const step = this.#steps.get(this.#count)
+  get pending(): SequencedWrite<S> | undefined {
+    const step = this.#writes.get(this.#count)
     return step !== undefined && step.number > this.written ? step : undefined
   }
 
@@ -103,9 +103,9 @@ export class RecentWrites<S extends Statement> {
   withdrawPending(): void {
     const { pending } = this
     if (pending === undefined) return
-    this.#steps.delete(pending.number)
+    this.#writes.delete(pending.number)
     this.#lastMark = pending.before
-    const bytes = pending.statement.bytes + STEP_BYTES
+    const bytes = pending.statement.bytes + WRITE_OVERHEAD_BYTES
     this.#bytes -= bytes
     this.#unsyncedBytes -= bytes
   }
@@ -117,9 +117,9 @@ export class RecentWrites<S extends Statement> {
   }
 
   /** Returns the writes that a server with this mark is missing, or undefined if some were already discarded. */
-  after(mark: string): readonly Step<S>[] | undefined {
+  missingAfter(mark: string): readonly SequencedWrite<S>[] | undefined {
     const from = this.numberOf(mark)
-    if (from < this.#gone) return undefined
-    return [...this.#steps.values()].filter(({ number }) => number > from)
+    if (from < this.#discardedThrough) return undefined
+    return [...this.#writes.values()].filter(({ number }) => number > from)
   }
 }

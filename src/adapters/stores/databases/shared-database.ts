@@ -2,22 +2,22 @@
 
 import { sleep } from '../../../lib/try-again.ts'
 import { DATABASE } from '../../network/addresses.ts'
-import type { Box, MessageTable } from '../../network/database/messages.ts'
-import { accessIn, type MeshAccess } from '../../network/mesh-secret.ts'
+import type { MailboxInfo, MessageTable } from '../../network/database/messages.ts'
+import { type MeshAccess, parseMeshAccess } from '../../network/mesh-secret.ts'
 import { REAL_TIME } from '../../system/real-time.ts'
 import type { Lease, SlotsWatcher } from './lease.ts'
-import { type DatabaseSlots, type HeldSlot, isOfEnded, type KnownSlot } from './slots.ts'
+import { type DatabaseSlots, type HeldSlot, hasHolderExited, type KnownSlot } from './slots.ts'
 
 /** An upper bound on the number of slots, larger than any supported mesh. */
 export const SLOTS_MAX = 1000
-const LOOK_MS = 25
+const ADMISSION_POLL_MS = 25
 /**
  * How long startup waits for admission to the mesh. If the last member dies after this wait, the next start must take
  * over its slot.
  */
-const ENTRY_MS = 10_000
+const ADMISSION_TIMEOUT_MS = 10_000
 /** Minimum interval between queries for nodes that are waiting for bootstrap. */
-const AWAITED_MS = 1000
+const WAITERS_REFRESH_MS = 1000
 
 export class SharedDatabase {
   readonly #databaseSlots: DatabaseSlots
@@ -54,23 +54,23 @@ export class SharedDatabase {
   }
 
   /** Returns whether any slot belongs to a mesh. Until then, this node is the only slot holder. */
-  isFounded(): Promise<boolean> {
-    return this.#databaseSlots.isFounded('all')
+  isBootstrapped(): Promise<boolean> {
+    return this.#databaseSlots.isBootstrapped('all')
   }
 
   /**
    * Returns a function that reports whether other nodes are waiting for bootstrap. It refreshes at most once a second.
    */
-  awaitedMesh(): () => boolean {
+  trackBootstrapWaiters(): () => boolean {
     let isAwaited = false
-    let askedAt = Number.NEGATIVE_INFINITY
+    let queriedAt = Number.NEGATIVE_INFINITY
     return () => {
       const now = performance.now()
-      if (now - askedAt >= AWAITED_MS) {
-        askedAt = now
-        this.#databaseSlots.isMeshAwaited().then(
-          answer => {
-            isAwaited = answer
+      if (now - queriedAt >= WAITERS_REFRESH_MS) {
+        queriedAt = now
+        this.#databaseSlots.hasWaitingNodes().then(
+          result => {
+            isAwaited = result
           },
           () => undefined,
         )
@@ -83,7 +83,7 @@ export class SharedDatabase {
   async access(): Promise<MeshAccess | undefined> {
     const text = await this.#databaseSlots.access()
     const hasSecrets = text !== undefined && (JSON.parse(text) as { secrets?: unknown }).secrets !== undefined
-    return hasSecrets ? accessIn(text) : undefined
+    return hasSecrets ? parseMeshAccess(text) : undefined
   }
 
   /** Returns whether this database is a copy. If so, stored member addresses may belong to the original deployment. */
@@ -94,7 +94,7 @@ export class SharedDatabase {
   /** Stores the mesh secrets unless some already exist, and resolves to the stored value. */
   async keep(access: MeshAccess): Promise<MeshAccess> {
     const { name: mesh, secrets } = access
-    await this.#databaseSlots.keepAccess(JSON.stringify({ mesh, secrets }))
+    await this.#databaseSlots.saveAccess(JSON.stringify({ mesh, secrets }))
     return (await this.access()) ?? access
   }
 
@@ -118,10 +118,10 @@ export class SharedDatabase {
     return {
       box: token,
       open: address => this.announce([address]),
-      boxes: async () => boxesOf(await this.#databaseSlots.held(SLOTS_MAX)),
+      boxes: async () => mailboxesOf(await this.#databaseSlots.held(SLOTS_MAX)),
       watch: watcher =>
-        this.watchSlots((slots, askedAt) =>
-          watcher(boxesOf(slots.flatMap(({ held }) => held ?? [])), askedAt),
+        this.watchSlots((slots, queriedAt) =>
+          watcher(mailboxesOf(slots.flatMap(({ held }) => held ?? [])), queriedAt),
         ),
       send: messages => box.send(messages),
       receive: () => box.receive(),
@@ -139,20 +139,20 @@ export class SharedDatabase {
   }
 
   /** Waits for admission, with a timeout. Returns false only if no live member remains that could admit this node. */
-  async letsIn(isMember: () => boolean): Promise<boolean> {
-    const until = performance.now() + ENTRY_MS
+  async waitForAdmission(isMember: () => boolean): Promise<boolean> {
+    const until = performance.now() + ADMISSION_TIMEOUT_MS
     while (!isMember() && performance.now() < until) {
-      if (!(await this.#databaseSlots.isFounded('held'))) return isMember()
-      await sleep(REAL_TIME, LOOK_MS)
+      if (!(await this.#databaseSlots.isBootstrapped('held'))) return isMember()
+      await sleep(REAL_TIME, ADMISSION_POLL_MS)
     }
     return true
   }
 }
 
-function boxesOf(held: readonly HeldSlot[]): ReadonlyMap<string, Box> {
+function mailboxesOf(held: readonly HeldSlot[]): ReadonlyMap<string, MailboxInfo> {
   return new Map(
     held
-      .filter(each => !isOfEnded(each))
+      .filter(each => !hasHolderExited(each))
       .flatMap(({ token: name, isOver: isSilent, addresses = [] }) =>
         addresses.map(each => [each, { name, isSilent }]),
       ),

@@ -15,20 +15,20 @@
 import { randomUUID } from 'node:crypto'
 import { CarillonError } from '../../../errors.ts'
 import { sleep } from '../../../lib/try-again.ts'
-import { hasEnded, holderText, thisProcess } from '../../system/process-identity.ts'
+import { hasProcessExited, holderText, thisProcess } from '../../system/process-identity.ts'
 import { REAL_TIME } from '../../system/real-time.ts'
 import { Lease } from './lease.ts'
 import type { DatabaseSlots, HeldSlot, KnownSlot } from './slots.ts'
 
 const RETRY_MS = 100
 /** Poll faster during a handover, because calls for the slot's tasks wait while it has no engine. */
-const ASKED_RETRY_MS = 20
+const HANDOVER_RETRY_MS = 20
 /** How often a waiting node refreshes its announcement, which would otherwise expire. */
-const AWAIT_MS = 1000
+const ANNOUNCE_WAIT_INTERVAL_MS = 1000
 /** Delay before warning that there is no mesh. A normal bootstrap takes less time. */
-const TOLD_AFTER_MS = 10_000
+const WARN_AFTER_MS = 10_000
 /** Time for a failover engine to release a requested slot gracefully. After that, the slot is taken by force. */
-const HAND_BACK_MS = 30_000
+const HANDOVER_TIMEOUT_MS = 30_000
 
 export interface LeaseOptions {
   /** The number of slots. The node takes the first free one. */
@@ -63,55 +63,58 @@ export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptio
   if (deadSlot !== undefined) return takeDeadSlot(databaseSlots, deadSlot, { token, renewMs })
   const from = performance.now()
   let awaitedAt = Number.NEGATIVE_INFINITY
-  let isTold = false
+  let hasWarned = false
   /** When each failover engine was asked to release its slot, by holder token. */
-  const asked = new Map<string, number>()
-  let isFounding = asMesh
+  const handoverRequests = new Map<string, number>()
+  let isBootstrapping = asMesh
   let first: ReadonlyMap<number, HeldSlot> | undefined
   for (;;) {
     const all = await databaseSlots.held(options.slots)
     const held = new Map(all.filter(({ isOver }) => !isOver).map(each => [each.slot, each]))
     first ??= held
-    isFounding &&= !(await databaseSlots.isFounded('all'))
-    const count = isFounding ? 1 : options.slots
+    isBootstrapping &&= !(await databaseSlots.isBootstrapped('all'))
+    const count = isBootstrapping ? 1 : options.slots
     let mayBeDead = false
-    let wasLate = false
+    let lostRace = false
     for (let slot = 1; slot <= count && !mayBeDead; slot++) {
       const other = held.get(slot)
       const isStandIn = asMesh && other?.holder.isStandIn === true
-      const askedAt = isStandIn ? (asked.get(other.token) ?? performance.now()) : Number.POSITIVE_INFINITY
-      const isEnded = other !== undefined && hasEnded(other.holder)
-      const dead = isEnded || performance.now() - askedAt >= HAND_BACK_MS ? (other?.epoch ?? '0') : '0'
+      const requestedAt = isStandIn
+        ? (handoverRequests.get(other.token) ?? performance.now())
+        : Number.POSITIVE_INFINITY
+      const isEnded = other !== undefined && hasProcessExited(other.holder)
+      const dead =
+        isEnded || performance.now() - requestedAt >= HANDOVER_TIMEOUT_MS ? (other?.epoch ?? '0') : '0'
       if (other === undefined || dead !== '0') {
         const epoch = await databaseSlots.take(slot, { token, holder: thisProcess(), dead, asMesh })
         if (epoch !== undefined) return new Lease(databaseSlots, slot, token, epoch, renewMs)
         // Another holder won the race. If it is a failover engine, the next round requests the slot from it.
-        wasLate = true
-        if (asked.size > 0) break
+        lostRace = true
+        if (handoverRequests.size > 0) break
       }
-      if (isStandIn && !asked.has(other.token)) {
-        asked.set(other.token, askedAt)
-        await databaseSlots.askFor(other)
+      if (isStandIn && !handoverRequests.has(other.token)) {
+        handoverRequests.set(other.token, requestedAt)
+        await databaseSlots.requestHandover(other)
       }
       mayBeDead = isStandIn || first.get(slot)?.until === other?.until
     }
-    const founder = isFounding ? held.get(1) : undefined
+    const bootstrapSlot = isBootstrapping ? held.get(1) : undefined
     const now = performance.now()
-    if (founder?.addresses !== undefined) {
+    if (bootstrapSlot?.addresses !== undefined) {
       // Wait for the first node without a deadline. Its startup may be slow, and a failure frees the slot.
-      if (mayFound && now - awaitedAt >= AWAIT_MS) {
+      if (mayFound && now - awaitedAt >= ANNOUNCE_WAIT_INTERVAL_MS) {
         awaitedAt = now
-        await databaseSlots.awaitMesh()
+        await databaseSlots.announceWaiting()
       }
-      if (!isTold && now - from >= TOLD_AFTER_MS) {
-        isTold = true
-        tell(waitingLine(databaseSlots, founder))
+      if (!hasWarned && now - from >= WARN_AFTER_MS) {
+        hasWarned = true
+        tell(waitingLine(databaseSlots, bootstrapSlot))
       }
-    } else if (!mayBeDead && !wasLate && now - from >= waitMs)
-      throw founder === undefined
-        ? allHeld(databaseSlots, count, [...held.values()])
-        : isAlone(databaseSlots, founder)
-    await sleep(REAL_TIME, asked.size > 0 ? ASKED_RETRY_MS : RETRY_MS)
+    } else if (!mayBeDead && !lostRace && now - from >= waitMs)
+      throw bootstrapSlot === undefined
+        ? allSlotsHeldError(databaseSlots, count, [...held.values()])
+        : standaloneHolderError(databaseSlots, bootstrapSlot)
+    await sleep(REAL_TIME, handoverRequests.size > 0 ? HANDOVER_RETRY_MS : RETRY_MS)
   }
 }
 
@@ -122,7 +125,7 @@ async function takeDeadSlot(
 ): Promise<Lease> {
   // Check again, because the holder may have renewed its lease in the meantime.
   const now = (await databaseSlots.held(slot)).find(each => each.slot === slot)
-  const isBack = now !== undefined && now.until !== held?.until && !hasEnded(now.holder)
+  const isBack = now !== undefined && now.until !== held?.until && !hasProcessExited(now.holder)
   const epoch = isBack
     ? undefined
     : await databaseSlots.take(slot, {
@@ -137,7 +140,11 @@ async function takeDeadSlot(
   return new Lease(databaseSlots, slot, token, epoch, renewMs)
 }
 
-function allHeld({ name }: DatabaseSlots, count: number, [holder]: readonly HeldSlot[]): CarillonError {
+function allSlotsHeldError(
+  { name }: DatabaseSlots,
+  count: number,
+  [holder]: readonly HeldSlot[],
+): CarillonError {
   const message =
     count === 1
       ? `${name} is in use by ${holder === undefined ? 'another node' : holderText(holder.holder)}. A standalone node needs its own database. To share the database, start all nodes with listen: '0.0.0.0', or with listen: 'database' if they cannot reach each other. Otherwise, stop the other node or use another database.`
@@ -145,7 +152,7 @@ function allHeld({ name }: DatabaseSlots, count: number, [holder]: readonly Held
   return new CarillonError('STORE_LOCKED', message)
 }
 
-function isAlone({ name }: DatabaseSlots, { holder }: HeldSlot): CarillonError {
+function standaloneHolderError({ name }: DatabaseSlots, { holder }: HeldSlot): CarillonError {
   return new CarillonError(
     'STORE_LOCKED',
     `${name} is in use by ${holderText(holder)}, a standalone node. Start that node with \`listen\` too, or use another database.`,

@@ -6,8 +6,8 @@
  * is current. Acquiring a slot raises the epoch.
  */
 
-import type { MessageBox } from '../../network/database/messages.ts'
-import { type Holder, hasEnded } from '../../system/process-identity.ts'
+import type { Mailbox } from '../../network/database/messages.ts'
+import { hasProcessExited, type SlotHolder } from '../../system/process-identity.ts'
 
 /**
  * The lease duration. A longer lease delays recovery on another machine. With a shorter one, a brief server pause could
@@ -16,14 +16,14 @@ import { type Holder, hasEnded } from '../../system/process-identity.ts'
 export const LEASE_MS = 5000
 
 /** A renewal counts as late after this time. Holders that support failover renew twice a second. */
-export const SILENT_MS = 1200
+export const RENEWAL_LATE_MS = 1200
 
 export interface HeldSlot {
   readonly slot: number
   readonly epoch: string
   /** A unique ID for the holder. */
   readonly token: string
-  readonly holder: Holder
+  readonly holder: SlotHolder
   /** Changes each time the lease is renewed. */
   readonly until: string
   /** Time since the lease was last renewed. */
@@ -56,9 +56,9 @@ export interface Renewal {
   readonly slots: readonly KnownSlot[] | undefined
 }
 
-export interface Taker {
+export interface SlotClaim {
   readonly token: string
-  readonly holder: Holder
+  readonly holder: SlotHolder
   /** The epoch of a holder that may be replaced before its lease expires, or '0' for none. */
   readonly dead: string
   readonly asMesh: boolean
@@ -75,7 +75,7 @@ export interface DatabaseSlots {
   /** Returns all slots that were ever acquired, in order. */
   all(): Promise<KnownSlot[]>
   /** Acquires a slot and returns the new epoch, or undefined if another node holds it. */
-  take(slot: number, taker: Taker): Promise<string | undefined>
+  take(slot: number, taker: SlotClaim): Promise<string | undefined>
   /** Renews a lease. Returns undefined if another node holds the slot. */
   renew(slot: number, token: string, withSlots: boolean): Promise<Renewal | undefined>
   /** Raises the epoch and renews the lease. Returns the new epoch, or undefined if another node holds the slot. */
@@ -83,37 +83,37 @@ export interface DatabaseSlots {
   /** Releases a slot but retains the description of its last holder. */
   release(slot: number, token: string): Promise<void>
   /** Asks the failover engine that holds the slot to release it. */
-  askFor(held: HeldSlot): Promise<void>
+  requestHandover(held: HeldSlot): Promise<void>
   announce(slot: number, token: string, addresses: readonly string[]): Promise<void>
   /** Returns whether any of the selected slots belongs to a mesh. */
-  isFounded(slots: 'all' | 'held'): Promise<boolean>
+  isBootstrapped(slots: 'all' | 'held'): Promise<boolean>
   /** Announces, for one lease period, that a node that could bootstrap is waiting for a mesh. */
-  awaitMesh(): Promise<void>
-  isMeshAwaited(): Promise<boolean>
+  announceWaiting(): Promise<void>
+  hasWaitingNodes(): Promise<boolean>
   /** Returns the stored mesh secret as JSON. The first secret stored is never replaced. */
   access(): Promise<string | undefined>
   /** Returns whether the data was copied from another database, which may still be in use. */
   isCopy(): Promise<boolean>
-  keepAccess(access: string): Promise<void>
+  saveAccess(access: string): Promise<void>
   /** Opens a holder's mailbox, which is named after its token. */
-  messages(token: string): Promise<MessageBox>
+  messages(token: string): Promise<Mailbox>
 }
 
 /**
  * Returns whether the holder was a process on this machine that has exited. PID reuse is checked only for a late lease,
  * because that check spawns a process on some systems.
  */
-export function isOfEnded({ holder, silentMs }: HeldSlot): boolean {
-  return hasEnded(silentMs < SILENT_MS ? { ...holder, start: undefined } : holder)
+export function hasHolderExited({ holder, silentMs }: HeldSlot): boolean {
+  return hasProcessExited(silentMs < RENEWAL_LATE_MS ? { ...holder, start: undefined } : holder)
 }
 
 /** Returns whether an operator or a node has marked the stored mesh secret as copied (see postgres/slots.ts). */
-export function isOfCopy(access: string): boolean {
+export function isMarkedAsCopy(access: string): boolean {
   return (JSON.parse(access) as { readonly isCopy?: boolean }).isCopy === true
 }
 
 /** The copy detection fields that are stored with the mesh secret. */
-interface KeptAccess {
+interface StoredAccess {
   /** The database's identity. Records from older releases lack it. */
   readonly home?: string
   readonly isCopy?: boolean
@@ -123,8 +123,8 @@ interface KeptAccess {
  * Updates a stored record with the database identity `home`, and marks it as a copy if the identity changed. Returns
  * undefined if no update is needed.
  */
-export function keptAtHome(text: string, home: string): string | undefined {
-  const kept = JSON.parse(text) as KeptAccess
-  if (kept.home === home) return undefined
-  return JSON.stringify({ ...kept, home, ...(kept.home === undefined ? {} : { isCopy: true }) })
+export function withDatabaseIdentity(text: string, home: string): string | undefined {
+  const stored = JSON.parse(text) as StoredAccess
+  if (stored.home === home) return undefined
+  return JSON.stringify({ ...stored, home, ...(stored.home === undefined ? {} : { isCopy: true }) })
 }

@@ -11,7 +11,7 @@ import { JSON_BYTES_MAX, MESSAGE, readScheduled } from '../../../model/wire/fram
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
 
 /** A response to a call from the application thread. */
-export interface GatewayAnswer {
+export interface GatewayResponse {
   readonly call: number
   readonly kind: 'schedule' | 'call'
   /** The number of results in the response. */
@@ -23,7 +23,7 @@ export interface GatewayAnswer {
 }
 
 interface GatewaySessionHost {
-  answered(answer: GatewayAnswer): void
+  answered(answer: GatewayResponse): void
   /** Called on the first response, which confirms that the gateway works. */
   proven(session: GatewaySession): void
   /** Called for worker protocol messages and events. */
@@ -35,50 +35,50 @@ interface GatewaySessionHost {
 }
 
 /** Internal calls are numbered from here, so they cannot collide with application calls, which start at 1. */
-const OWN_CALLS = 2 ** 52
+const FIRST_INTERNAL_CALL = 2 ** 52
 
 export class GatewaySession {
   readonly node: string
   readonly out = new ByteWriter(16 * 1024)
   /** Whether the gateway has responded at least once. */
-  isProven = false
+  hasResponded = false
   /** When data last arrived from the gateway, in monotonic ms. */
-  heardAt: number
+  lastReceivedAt: number
   /** When the session was opened, in monotonic ms. */
   readonly openedAt: number
   readonly #channel: WorkerChannel
   readonly #host: GatewaySessionHost
   /** Internal calls that await a response, by call number. */
-  readonly #asked = new Map<
+  readonly #pendingCalls = new Map<
     number,
     { readonly at: number | undefined; readonly then: (answer: unknown) => void }
   >()
-  #call = OWN_CALLS
+  #call = FIRST_INTERNAL_CALL
 
   constructor(node: string, channel: WorkerChannel, host: GatewaySessionHost, now: number) {
     this.node = node
     this.#channel = channel
     this.#host = host
-    this.heardAt = now
+    this.lastReceivedAt = now
     this.openedAt = now
-    channel.start({ frame: bytes => this.#frame(bytes), closed: () => host.ended(this, false) })
+    channel.start({ frame: bytes => this.#onFrame(bytes), closed: () => host.ended(this, false) })
   }
 
   /**
    * Sends an internal call. `then` receives the response, or undefined if the call was rejected. Omit `now` for a call
    * that may be slow, so that it does not count towards the gateway's timeout.
    */
-  ask(
+  sendInternalCall(
     request: CallRequest,
     now: number | undefined,
     then: (answer: unknown) => void = () => undefined,
   ): void {
     const call = this.#call++
-    this.#asked.set(call, { at: now, then })
-    this.tell(call, request)
+    this.#pendingCalls.set(call, { at: now, then })
+    this.writeCall(call, request)
   }
 
-  tell(call: number, request: CallRequest): void {
+  writeCall(call: number, request: CallRequest): void {
     this.out.u8(MESSAGE.call)
     this.out.varuint(call)
     this.out.utf8(encodeCall(request))
@@ -86,7 +86,8 @@ export class GatewaySession {
 
   /** When the gateway went silent while an internal call was pending, or undefined if no timed call is pending. */
   get silentSince(): number | undefined {
-    for (const { at } of this.#asked.values()) if (at !== undefined) return Math.max(at, this.heardAt)
+    for (const { at } of this.#pendingCalls.values())
+      if (at !== undefined) return Math.max(at, this.lastReceivedAt)
     return undefined
   }
 
@@ -101,10 +102,10 @@ export class GatewaySession {
     this.#channel.close()
   }
 
-  #frame(bytes: Uint8Array): void {
+  #onFrame(bytes: Uint8Array): void {
     try {
       const reader = new ByteReader(bytes)
-      while (reader.remaining > 0) this.#message(reader)
+      while (reader.remaining > 0) this.#readMessage(reader)
     } catch (error) {
       if (!(error instanceof CorruptBytes) && !(error instanceof SyntaxError)) throw error
       this.#host.ended(this, true)
@@ -112,34 +113,34 @@ export class GatewaySession {
     this.#host.heard(this)
   }
 
-  #message(reader: ByteReader): void {
+  #readMessage(reader: ByteReader): void {
     const from = reader.position
     const type = reader.u8()
     if (type !== MESSAGE.scheduled && type !== MESSAGE.answer) return this.#host.work(this, type, reader)
     const call = reader.varuint()
-    const isOwn = type === MESSAGE.answer && call >= OWN_CALLS
-    if (isOwn) this.#ownAnswer(call, reader)
+    const isInternal = type === MESSAGE.answer && call >= FIRST_INTERNAL_CALL
+    if (isInternal) this.#readInternalResponse(call, reader)
     const codes: string[] = []
-    const count = isOwn
+    const count = isInternal
       ? 0
       : type === MESSAGE.scheduled
         ? readStatuses(reader, codes)
         : readBody(reader, codes)
-    if (!this.isProven) {
-      this.isProven = true
+    if (!this.hasResponded) {
+      this.hasResponded = true
       this.#host.proven(this)
     }
-    if (isOwn) return
+    if (isInternal) return
     const bytes = reader.source.subarray(from, reader.position)
     this.#host.answered({ call, kind: type === MESSAGE.scheduled ? 'schedule' : 'call', count, codes, bytes })
   }
 
-  #ownAnswer(call: number, reader: ByteReader): void {
+  #readInternalResponse(call: number, reader: ByteReader): void {
     const isOk = reader.u8() === 1
     const answer: unknown = JSON.parse(reader.utf8(JSON_BYTES_MAX))
-    const asked = this.#asked.get(call)
-    this.#asked.delete(call)
-    asked?.then(isOk ? answer : undefined)
+    const pending = this.#pendingCalls.get(call)
+    this.#pendingCalls.delete(call)
+    pending?.then(isOk ? answer : undefined)
   }
 }
 

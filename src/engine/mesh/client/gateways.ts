@@ -25,7 +25,7 @@ export interface GatewaysOptions {
   readonly returnMs: number
 }
 
-interface Connected {
+interface ConnectedNode {
   readonly address: string | undefined
   /** The earliest time at which the node may become the gateway, in monotonic ms. */
   notBefore: number
@@ -36,10 +36,10 @@ export class Gateways {
   readonly #clock: Clock
   readonly #random: Random
   readonly #options: GatewaysOptions
-  readonly #book: AddressBook
-  readonly #nodes = new Map<string, Connected>()
+  readonly #addressBook: AddressBook
+  readonly #nodes = new Map<string, ConnectedNode>()
   /** The addresses that the network has been asked to stay connected to. */
-  readonly #held = new Set<string>()
+  readonly #dialedAddresses = new Set<string>()
   #isFirst = true
 
   constructor(
@@ -51,12 +51,12 @@ export class Gateways {
     this.#clock = ports.clock
     this.#random = ports.random
     this.#options = options
-    this.#book = new AddressBook(join)
+    this.#addressBook = new AddressBook(join)
   }
 
   /** Registers a new connection. Closes it and returns false if there are already enough connections. */
   connected(node: string, address: string | undefined): boolean {
-    if (address !== undefined) this.#book.reached(address)
+    if (address !== undefined) this.#addressBook.reached(address)
     // A host name can resolve to many nodes. The network dials all of them, so it would keep reopening a closed
     // connection.
     const isShared = [...this.#nodes.values()].some(each => address !== undefined && each.address === address)
@@ -72,16 +72,16 @@ export class Gateways {
 
   disconnected(node: string, why: DisconnectReason): void {
     const address = this.#nodes.get(node)?.address
-    if (address !== undefined) this.#book.failed(address, DISCONNECTED[why])
+    if (address !== undefined) this.#addressBook.failed(address, DISCONNECTED[why])
     if (this.#nodes.delete(node)) this.dial()
   }
 
   dialFailed(address: string, why: DialFailure): void {
-    this.#book.failed(address, DIAL_FAILED[why])
+    this.#addressBook.failed(address, DIAL_FAILED[why])
   }
 
-  told(addresses: readonly string[]): void {
-    this.#book.told(addresses)
+  setDiscovered(addresses: readonly string[]): void {
+    this.#addressBook.setDiscovered(addresses)
     this.dial()
   }
 
@@ -90,7 +90,7 @@ export class Gateways {
     const known = this.#nodes.get(node)
     if (known === undefined) return
     known.notBefore = this.#clock.monotonic() + this.#options.returnMs
-    if (known.address !== undefined) this.#book.failed(known.address, why)
+    if (known.address !== undefined) this.#addressBook.failed(known.address, why)
   }
 
   /** Closes an unusable connection and dials again. */
@@ -121,30 +121,30 @@ export class Gateways {
 
   /** Dials more addresses if there are too few connections. Addresses that failed recently come last. */
   dial(): void {
-    const standing = new Set<string>()
-    for (const { address } of this.#nodes.values()) if (address !== undefined) standing.add(address)
+    const connectedAddresses = new Set<string>()
+    for (const { address } of this.#nodes.values()) if (address !== undefined) connectedAddresses.add(address)
     const isFull = this.#nodes.size > this.#options.spares
-    const others = isFull ? [] : this.#book.next(this.#options.dialsMax, standing)
-    const wanted = new Set([...standing, ...others])
-    for (const address of [...this.#held]) if (!wanted.has(address)) this.#forget(address)
+    const others = isFull ? [] : this.#addressBook.next(this.#options.dialsMax, connectedAddresses)
+    const wanted = new Set([...connectedAddresses, ...others])
+    for (const address of [...this.#dialedAddresses]) if (!wanted.has(address)) this.#forget(address)
     for (const address of wanted) {
-      if (this.#held.has(address)) continue
-      this.#held.add(address)
+      if (this.#dialedAddresses.has(address)) continue
+      this.#dialedAddresses.add(address)
       this.#network.connect(address)
     }
   }
 
   /** Whether no node is connected and every address has rejected the handshake. */
-  get areClosed(): boolean {
-    return this.#nodes.size === 0 && this.#book.haveAllFailed(DIAL_FAILED.rejected)
+  get haveAllRejected(): boolean {
+    return this.#nodes.size === 0 && this.#addressBook.haveAllFailed(DIAL_FAILED.rejected)
   }
 
   get text(): string {
-    return this.#book.text()
+    return this.#addressBook.text()
   }
 
   #forget(address: string): void {
-    this.#held.delete(address)
+    this.#dialedAddresses.delete(address)
     this.#network.forget(address)
   }
 }
@@ -165,11 +165,11 @@ const DISCONNECTED: Readonly<Record<DisconnectReason, string>> = {
 // --- Address book: configured and discovered addresses, each with its last failure
 
 /** The maximum number of addresses accepted from a gateway. */
-const TOLD_MAX = 1000
+const DISCOVERED_MAX = 1000
 const ADDRESS_LENGTH_MAX = 300
 
 interface Entry {
-  readonly isGiven: boolean
+  readonly isConfigured: boolean
   /** The sequence number of the address's last failure, or 0 if it has not failed. */
   failedAt: number
   why: string | undefined
@@ -180,7 +180,8 @@ class AddressBook {
   #failures = 0
 
   constructor(given: readonly string[]) {
-    for (const address of given) this.#entries.set(address, { isGiven: true, failedAt: 0, why: undefined })
+    for (const address of given)
+      this.#entries.set(address, { isConfigured: true, failedAt: 0, why: undefined })
   }
 
   has(address: string): boolean {
@@ -188,13 +189,15 @@ class AddressBook {
   }
 
   /** Replaces the discovered addresses with the gateway's current list. Configured addresses stay. */
-  told(addresses: readonly string[]): void {
-    const told = new Set(addresses.slice(0, TOLD_MAX).filter(each => each.length <= ADDRESS_LENGTH_MAX))
-    for (const [address, { isGiven }] of this.#entries)
-      if (!isGiven && !told.has(address)) this.#entries.delete(address)
-    for (const address of told)
+  setDiscovered(addresses: readonly string[]): void {
+    const discovered = new Set(
+      addresses.slice(0, DISCOVERED_MAX).filter(each => each.length <= ADDRESS_LENGTH_MAX),
+    )
+    for (const [address, { isConfigured: isGiven }] of this.#entries)
+      if (!isGiven && !discovered.has(address)) this.#entries.delete(address)
+    for (const address of discovered)
       if (!this.#entries.has(address))
-        this.#entries.set(address, { isGiven: false, failedAt: 0, why: undefined })
+        this.#entries.set(address, { isConfigured: false, failedAt: 0, why: undefined })
   }
 
   failed(address: string, why: string): void {

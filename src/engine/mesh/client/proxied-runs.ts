@@ -11,14 +11,14 @@ import { type ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts
 import { Deque } from '../../../lib/deque.ts'
 import { ITEMS_MAX, JSON_BYTES_MAX, MESSAGE } from '../../../model/wire/frame.ts'
 import {
-  type KeptAttempt,
-  type KeptState,
+  type AttemptReportEntry,
+  type ClientAttemptState,
   type Resume,
-  readQuestion,
+  readAttemptQuery,
   readResume,
-  writeRollCall,
+  writeReconciliation,
 } from '../../../model/wire/roll-call.ts'
-import { isCleanUpIn, newsIn, STEPS_MESSAGE_MAX } from '../../../model/wire/steps.ts'
+import { extractStepUpdate, isCleanUpIn, STEPS_MESSAGE_MAX } from '../../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
   type AbortReason,
@@ -32,17 +32,17 @@ import {
   readRun,
 } from '../../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../../ports/clock.ts'
-import { AttemptReports, keptOutcome } from '../../dispatch/attempt-reports.ts'
-import { KEPT_MS } from '../../dispatch/left-runs.ts'
+import { AttemptReports, cloneOutcome } from '../../dispatch/attempt-reports.ts'
+import { DETACHED_RETENTION_MS } from '../../dispatch/left-runs.ts'
 
 /**
  * Limits on the retained outcomes. Higher limits use more memory, but fewer runs of a busy client repeat when a node
  * dies.
  */
-const ENDS_MAX = 10_000
-const ENDS_BYTES_MAX = 32 * 1024 * 1024
+const RETAINED_OUTCOMES_MAX = 10_000
+const RETAINED_BYTES_MAX = 32 * 1024 * 1024
 /** The value of `remoteHandle` while no gateway tracks the attempt. */
-const LEFT = 0
+const DETACHED = 0
 
 export class ClientAttempt implements AttemptFields {
   readonly number: number
@@ -54,7 +54,7 @@ export class ClientAttempt implements AttemptFields {
   readonly attempt: number
   readonly fence: string | undefined
   readonly isCleanUp: boolean
-  remote: number
+  remoteHandle: number
   /** When the attempt was detached or its outcome was sent, in monotonic ms. */
   since = 0
   isAborted = false
@@ -67,7 +67,7 @@ export class ClientAttempt implements AttemptFields {
 
   constructor(number: number, message: RunMessage) {
     this.number = number
-    this.remote = message.handle
+    this.remoteHandle = message.handle
     this.handler = message.handler
     this.taskId = message.taskId
     this.life = message.life
@@ -78,29 +78,29 @@ export class ClientAttempt implements AttemptFields {
     this.isCleanUp = message.steps !== undefined && isCleanUpIn(message.steps)
   }
 
-  get state(): KeptState {
-    const { outcome, remote } = this
-    if (outcome === undefined) return remote === LEFT ? 'left' : 'held'
+  get state(): ClientAttemptState {
+    const { outcome, remoteHandle } = this
+    if (outcome === undefined) return remoteHandle === DETACHED ? 'left' : 'held'
     return outcome.kind === 'unstarted' || outcome.kind === 'waiting' ? 'returned' : 'ended'
   }
 }
 
 export class ProxiedRuns {
   readonly #clock: Pick<Clock, 'monotonic'>
-  readonly #down: ByteWriter
-  #next = 1
+  readonly #toWorker: ByteWriter
+  #nextNumber = 1
   /** Attempts whose outcome has not been sent to an engine, by local number. */
   readonly #open = new Map<number, ClientAttempt>()
   readonly #byRemote = new Map<number, ClientAttempt>()
-  readonly #left = new Set<ClientAttempt>()
-  readonly #ends = new Deque<ClientAttempt>()
-  #endsBytes = 0
+  readonly #detached = new Set<ClientAttempt>()
+  readonly #retained = new Deque<ClientAttempt>()
+  #retainedBytes = 0
   /**
    * Attempts listed in a reconciliation response, by local number. They are exempt from eviction until the engine has
    * had time to resume them.
    */
-  readonly #named = new Map<number, ClientAttempt>()
-  #namedAt = 0
+  readonly #reported = new Map<number, ClientAttempt>()
+  #reportedAt = 0
   /** Trace contexts for the next `runs` message, by gateway handle. */
   readonly #traces = new Map<number, string>()
   readonly #resumes = new Map<number, Resume>()
@@ -108,13 +108,13 @@ export class ProxiedRuns {
    * Whether the gateway reconciles attempts. Older versions do not, and their attempts are retried as soon as the
    * gateway is lost.
    */
-  #isAsked = false
+  #gatewayReconciles = false
   /** Whether the detached attempts have changed since the last `hello` message. */
   isHelloDue = false
 
-  constructor(clock: Pick<Clock, 'monotonic'>, down: ByteWriter) {
+  constructor(clock: Pick<Clock, 'monotonic'>, toWorker: ByteWriter) {
     this.#clock = clock
-    this.#down = down
+    this.#toWorker = toWorker
   }
 
   /** The number of attempts that are running or have an unsent outcome. */
@@ -123,48 +123,51 @@ export class ProxiedRuns {
   }
 
   /** The attempts that no engine tracks, oldest first. */
-  get left(): ReadonlySet<ClientAttempt> {
-    return this.#left
+  get detached(): ReadonlySet<ClientAttempt> {
+    return this.#detached
   }
 
   /** Maps local attempt numbers to gateway handles, omitting detached attempts. */
-  remotesOf(numbers: readonly number[]): number[] {
-    return numbers.map(number => this.#open.get(number)?.remote ?? LEFT).filter(remote => remote !== LEFT)
+  remoteHandlesOf(numbers: readonly number[]): number[] {
+    return numbers
+      .map(number => this.#open.get(number)?.remoteHandle ?? DETACHED)
+      .filter(remoteHandle => remoteHandle !== DETACHED)
   }
 
   // --- from the gateway
 
   /** Handles a worker protocol message from the gateway. Returns false for any other message type. */
-  fromGateway(type: number, reader: ByteReader, up: ByteWriter): boolean {
-    if (type === MESSAGE.runs) this.#runs(reader, up)
+  fromGateway(type: number, reader: ByteReader, toGateway: ByteWriter): boolean {
+    if (type === MESSAGE.runs) this.#relayRuns(reader, toGateway)
     else if (type === MESSAGE.trace) this.#traces.set(reader.varuint(), reader.ascii())
     else if (type === MESSAGE.resume) this.#resumes.set(...readResume(reader))
-    else if (type === MESSAGE.rollCall) writeRollCall(up, readQuestion(reader), JSON.stringify(this.#kept()))
+    else if (type === MESSAGE.rollCall)
+      writeReconciliation(toGateway, readAttemptQuery(reader), JSON.stringify(this.#reportAttempts()))
     else if (type === MESSAGE.left) {
       const attempt = this.#byRemote.get(reader.varuint())
-      if (attempt !== undefined) this.#leave(attempt)
+      if (attempt !== undefined) this.#detach(attempt)
     } else if (type === MESSAGE.news) {
       const attempt = this.#byRemote.get(reader.varuint())
       const bytes = reader.lenBytes(STEPS_MESSAGE_MAX)
-      attempt?.reports?.heard(bytes)
-      if (attempt !== undefined) this.#tellNews(attempt, bytes)
+      attempt?.reports?.acknowledgeSteps(bytes)
+      if (attempt !== undefined) this.#relayWorkflowUpdate(attempt, bytes)
     } else return false
     return true
   }
 
   /** Aborts an attempt at the gateway's request, unless it has already ended. */
-  aborted(remote: number, reason: AbortReason): void {
-    const attempt = this.#byRemote.get(remote)
+  aborted(remoteHandle: number, reason: AbortReason): void {
+    const attempt = this.#byRemote.get(remoteHandle)
     if (attempt !== undefined) this.#abort(attempt, reason)
   }
 
-  #runs(reader: ByteReader, up: ByteWriter): void {
+  #relayRuns(reader: ByteReader, toGateway: ByteWriter): void {
     const count = reader.varuint()
     if (count > ITEMS_MAX) throw new CorruptBytes(`${count} runs in a message`)
-    const down = this.#down
+    const toWorker = this.#toWorker
     // Use a temporary buffer only if other messages must precede the runs.
-    const runs = this.#traces.size + this.#resumes.size === 0 ? down : new ByteWriter(4096)
-    if (runs === down) writeHead(down, MESSAGE.runs, count)
+    const runs = this.#traces.size + this.#resumes.size === 0 ? toWorker : new ByteWriter(4096)
+    if (runs === toWorker) writeHead(toWorker, MESSAGE.runs, count)
     let begun = 0
     for (let i = 0; i < count; i++) {
       const start = reader.position
@@ -173,61 +176,62 @@ export class ProxiedRuns {
       reader.position = start
       const message = readRun(reader)
       const { handle } = message
-      if (handle === LEFT || this.#byRemote.has(handle))
+      if (handle === DETACHED || this.#byRemote.has(handle))
         throw new CorruptBytes(`attempt ${handle} was handed out twice`)
-      const resume = runs === down ? undefined : this.#resumes.get(handle)
+      const resume = runs === toWorker ? undefined : this.#resumes.get(handle)
       if (resume !== undefined) {
         this.#resumes.delete(handle)
-        this.#resume(resume, message, up)
+        this.#resume(resume, message, toGateway)
         continue
       }
       const { number } = this.#begin(message)
       begun++
       runs.varuint(number)
       runs.slice(reader.source, from, reader.position)
-      const trace = runs === down ? undefined : this.#traces.get(handle)
-      if (trace !== undefined) writeHead(down, MESSAGE.trace, number).ascii(trace)
+      const trace = runs === toWorker ? undefined : this.#traces.get(handle)
+      if (trace !== undefined) writeHead(toWorker, MESSAGE.trace, number).ascii(trace)
     }
     this.#traces.clear()
-    if (runs !== down && begun > 0) writeHead(down, MESSAGE.runs, begun).bytes(runs.view())
+    if (runs !== toWorker && begun > 0) writeHead(toWorker, MESSAGE.runs, begun).bytes(runs.view())
   }
 
   #begin(message: RunMessage): ClientAttempt {
     if (this.#byRemote.size >= ITEMS_MAX) throw new CorruptBytes(`more than ${ITEMS_MAX} attempts at a time`)
-    const attempt = new ClientAttempt(this.#next++, message)
+    const attempt = new ClientAttempt(this.#nextNumber++, message)
     this.#open.set(attempt.number, attempt)
-    this.#byRemote.set(attempt.remote, attempt)
+    this.#byRemote.set(attempt.remoteHandle, attempt)
     return attempt
   }
 
   /** Reattaches an attempt to an engine. An abandoned attempt is reported as lost, because it must not start twice. */
-  #resume({ number, lines }: Resume, { handle, steps }: RunMessage, up: ByteWriter): void {
-    const attempt = this.#open.get(number) ?? this.#named.get(number)
-    if (attempt === undefined || attempt.isAborted) return writeEnd(up, handle, bareOutcome(0, 'lost'))
+  #resume({ number, lines }: Resume, { handle, steps }: RunMessage, toGateway: ByteWriter): void {
+    const attempt = this.#open.get(number) ?? this.#reported.get(number)
+    if (attempt === undefined || attempt.isAborted) return writeEnd(toGateway, handle, bareOutcome(0, 'lost'))
     // Free the slot that the gateway still reserves under the old handle.
-    if (this.#byRemote.delete(attempt.remote)) writeEnd(up, attempt.remote, bareOutcome(0, 'lost'))
-    if (this.#left.delete(attempt)) this.isHelloDue = true
-    attempt.reports?.replay(up, handle, this.#clock.monotonic(), lines)
+    if (this.#byRemote.delete(attempt.remoteHandle))
+      writeEnd(toGateway, attempt.remoteHandle, bareOutcome(0, 'lost'))
+    if (this.#detached.delete(attempt)) this.isHelloDue = true
+    attempt.reports?.replay(toGateway, handle, this.#clock.monotonic(), lines)
     if (attempt.outcome !== undefined) {
-      writeEnd(up, handle, attempt.outcome)
-      if (this.#open.has(number)) this.#sent(attempt, this.#clock.monotonic())
+      writeEnd(toGateway, handle, attempt.outcome)
+      if (this.#open.has(number)) this.#onOutcomeSent(attempt, this.#clock.monotonic())
       return
     }
-    attempt.remote = handle
+    attempt.remoteHandle = handle
     this.#byRemote.set(handle, attempt)
     // Workflow messages may have arrived while the attempt was detached.
-    const news = steps === undefined ? undefined : newsIn(steps)
-    if (news !== undefined) this.#tellNews(attempt, news)
+    const news = steps === undefined ? undefined : extractStepUpdate(steps)
+    if (news !== undefined) this.#relayWorkflowUpdate(attempt, news)
   }
 
-  #kept(): KeptAttempt[] {
-    this.#isAsked = true
-    this.#namedAt = this.#clock.monotonic()
-    if (this.#named.size > 4 * ENDS_MAX) this.#named.clear()
-    const attempts = [...this.#ends, ...this.#open.values()].filter(({ isAborted }) => !isAborted)
-    for (const attempt of attempts) this.#named.set(attempt.number, attempt)
+  #reportAttempts(): AttemptReportEntry[] {
+    this.#gatewayReconciles = true
+    this.#reportedAt = this.#clock.monotonic()
+    if (this.#reported.size > 4 * RETAINED_OUTCOMES_MAX) this.#reported.clear()
+    const attempts = [...this.#retained, ...this.#open.values()].filter(({ isAborted }) => !isAborted)
+    for (const attempt of attempts) this.#reported.set(attempt.number, attempt)
     // If two attempts have the same name, the later attempt wins.
-    const byName = new Map<string, KeptAttempt>()
+    const byName = new Map<string, AttemptReportEntry>()
     for (const attempt of attempts.sort((a, b) => a.number - b.number)) {
       const name = attemptName(attempt, attempt.isCleanUp)
       byName.set(name, [name, attempt.number, attempt.state])
@@ -235,16 +239,16 @@ export class ProxiedRuns {
     return [...byName.values()]
   }
 
-  #tellNews({ number }: ClientAttempt, bytes: Uint8Array): void {
-    writeHead(this.#down, MESSAGE.news, number).lenBytes(bytes)
+  #relayWorkflowUpdate({ number }: ClientAttempt, bytes: Uint8Array): void {
+    writeHead(this.#toWorker, MESSAGE.news, number).lenBytes(bytes)
   }
 
   // --- from the worker
 
   /** Records a worker's report or outcomes and relays them to the gateway. Returns false for any other message type. */
-  fromWorker(type: number, reader: ByteReader, up: ByteWriter): boolean {
+  fromWorker(type: number, reader: ByteReader, toGateway: ByteWriter): boolean {
     if (type === MESSAGE.outcomes) {
-      this.#outcomes(reader, up)
+      this.#relayOutcomes(reader, toGateway)
       return true
     }
     if (!REPORTS.includes(type)) return false
@@ -255,15 +259,15 @@ export class ProxiedRuns {
     if (type === MESSAGE.started) reports.startedAt = reader.f64()
     else if (type === MESSAGE.progress) reports.progress = reader.utf8(JSON_BYTES_MAX)
     else if (type === MESSAGE.log) reports.log(reader.utf8(JSON_BYTES_MAX))
-    else reports.said(new Uint8Array(reader.lenBytes(JSON_BYTES_MAX)), this.#clock.monotonic())
+    else reports.addStepMessage(new Uint8Array(reader.lenBytes(JSON_BYTES_MAX)), this.#clock.monotonic())
     if (attempt === undefined) return true
     attempt.reports = reports
-    if (attempt.remote !== LEFT)
-      writeHead(up, type, attempt.remote).slice(reader.source, from, reader.position)
+    if (attempt.remoteHandle !== DETACHED)
+      writeHead(toGateway, type, attempt.remoteHandle).slice(reader.source, from, reader.position)
     return true
   }
 
-  #outcomes(reader: ByteReader, up: ByteWriter): void {
+  #relayOutcomes(reader: ByteReader, toGateway: ByteWriter): void {
     const count = reader.varuint()
     if (count > ITEMS_MAX) throw new CorruptBytes(`${count} outcomes in a message`)
     const now = this.#clock.monotonic()
@@ -272,61 +276,62 @@ export class ProxiedRuns {
       const outcome = readOutcome(reader)
       const attempt = this.#open.get(outcome.handle)
       if (attempt === undefined) continue
-      attempt.outcome = keptOutcome(outcome)
-      if (attempt.remote === LEFT) this.isHelloDue = true
+      attempt.outcome = cloneOutcome(outcome)
+      if (attempt.remoteHandle === DETACHED) this.isHelloDue = true
       else sent.push(attempt)
     }
-    if (sent.length > 0) writeHead(up, MESSAGE.outcomes, sent.length)
+    if (sent.length > 0) writeHead(toGateway, MESSAGE.outcomes, sent.length)
     for (const attempt of sent) {
-      copyOutcome(up, attempt.remote, attempt.outcome as OutcomeMessage)
-      this.#byRemote.delete(attempt.remote)
-      this.#sent(attempt, now)
+      copyOutcome(toGateway, attempt.remoteHandle, attempt.outcome as OutcomeMessage)
+      this.#byRemote.delete(attempt.remoteHandle)
+      this.#onOutcomeSent(attempt, now)
     }
   }
 
-  #sent(attempt: ClientAttempt, now: number): void {
+  #onOutcomeSent(attempt: ClientAttempt, now: number): void {
     this.#open.delete(attempt.number)
-    attempt.remote = LEFT
-    if (attempt.isAborted || !this.#isAsked) return
+    attempt.remoteHandle = DETACHED
+    if (attempt.isAborted || !this.#gatewayReconciles) return
     const { body, followUps } = attempt.outcome as OutcomeMessage
     attempt.since = now
     attempt.bytes = body.length + (attempt.reports?.bytes ?? 0)
     for (const { length } of followUps) attempt.bytes += length
-    this.#ends.push(attempt)
-    this.#endsBytes += attempt.bytes
-    while (this.#ends.length > ENDS_MAX || this.#endsBytes > ENDS_BYTES_MAX) this.#forgetEnd()
+    this.#retained.push(attempt)
+    this.#retainedBytes += attempt.bytes
+    while (this.#retained.length > RETAINED_OUTCOMES_MAX || this.#retainedBytes > RETAINED_BYTES_MAX)
+      this.#evictOldestOutcome()
   }
 
-  #forgetEnd(): void {
-    this.#endsBytes -= this.#ends.shift()?.bytes ?? 0
+  #evictOldestOutcome(): void {
+    this.#retainedBytes -= this.#retained.shift()?.bytes ?? 0
   }
 
   // --- detached attempts
 
   /** Detaches all attempts when the gateway session ends. */
-  lost(): void {
+  onSessionLost(): void {
     for (const attempt of [...this.#byRemote.values()]) {
-      this.#leave(attempt)
-      if (!this.#isAsked) this.giveUp(attempt, 'elsewhere')
+      this.#detach(attempt)
+      if (!this.#gatewayReconciles) this.abandon(attempt, 'elsewhere')
     }
-    this.#isAsked = false
+    this.#gatewayReconciles = false
     this.#traces.clear()
     this.#resumes.clear()
   }
 
-  #leave(attempt: ClientAttempt): void {
-    this.#byRemote.delete(attempt.remote)
-    attempt.remote = LEFT
+  #detach(attempt: ClientAttempt): void {
+    this.#byRemote.delete(attempt.remoteHandle)
+    attempt.remoteHandle = DETACHED
     attempt.since = this.#clock.monotonic()
     attempt.wasDenied = false
     if (attempt.isAborted) this.#open.delete(attempt.number)
-    else this.#left.add(attempt)
+    else this.#detached.add(attempt)
     this.isHelloDue = true
   }
 
   /** Aborts a detached attempt that no engine will resume. Its later reports are dropped. */
-  giveUp(attempt: ClientAttempt, reason: AbortReason): void {
-    if (!this.#left.delete(attempt)) return
+  abandon(attempt: ClientAttempt, reason: AbortReason): void {
+    if (!this.#detached.delete(attempt)) return
     this.#open.delete(attempt.number)
     this.#abort(attempt, reason)
     this.isHelloDue = true
@@ -337,34 +342,35 @@ export class ProxiedRuns {
    * harmless, so they do not expire while there is no gateway. A standalone node may be down for a long time.
    */
   expire(hasGatewaySince: number): void {
-    const before = this.#clock.monotonic() - KEPT_MS
-    const areEndsDue = hasGatewaySince <= before
-    for (const attempt of this.#left)
-      if (attempt.since <= before && (areEndsDue || attempt.outcome === undefined))
-        this.giveUp(attempt, 'elsewhere')
-    while (areEndsDue && (this.#ends.peek()?.since ?? Number.POSITIVE_INFINITY) <= before) this.#forgetEnd()
-    if (this.#namedAt <= before) this.#named.clear()
+    const before = this.#clock.monotonic() - DETACHED_RETENTION_MS
+    const mayExpireOutcomes = hasGatewaySince <= before
+    for (const attempt of this.#detached)
+      if (attempt.since <= before && (mayExpireOutcomes || attempt.outcome === undefined))
+        this.abandon(attempt, 'elsewhere')
+    while (mayExpireOutcomes && (this.#retained.peek()?.since ?? Number.POSITIVE_INFINITY) <= before)
+      this.#evictOldestOutcome()
+    if (this.#reportedAt <= before) this.#reported.clear()
   }
 
   /**
    * Aborts all attempts when the client closes. Attempts without a fencing token are reported as unstarted, so they do
    * not use up a retry.
    */
-  close(up: ByteWriter): void {
+  close(toGateway: ByteWriter): void {
     for (const attempt of this.#open.values()) {
-      if (attempt.remote !== LEFT && attempt.fence === undefined)
-        writeEnd(up, attempt.remote, bareOutcome(0, 'unstarted'))
+      if (attempt.remoteHandle !== DETACHED && attempt.fence === undefined)
+        writeEnd(toGateway, attempt.remoteHandle, bareOutcome(0, 'unstarted'))
       this.#abort(attempt, 'closing')
     }
     this.#open.clear()
     this.#byRemote.clear()
-    this.#left.clear()
+    this.#detached.clear()
   }
 
   #abort(attempt: ClientAttempt, reason: AbortReason): void {
     attempt.isAborted = true
     if (attempt.outcome === undefined)
-      writeHead(this.#down, MESSAGE.abort, attempt.number).u8(ABORT_REASONS.indexOf(reason))
+      writeHead(this.#toWorker, MESSAGE.abort, attempt.number).u8(ABORT_REASONS.indexOf(reason))
   }
 }
 

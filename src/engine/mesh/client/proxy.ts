@@ -11,7 +11,7 @@ import { CarillonError, type ErrorCode } from '../../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { handlerOf } from '../../../model/task/policy-text.ts'
-import type { CallAnswers, EngineEvent } from '../../../model/wire/calls.ts'
+import type { CallResponses, EngineEvent } from '../../../model/wire/calls.ts'
 import {
   JSON_BYTES_MAX,
   MESSAGE,
@@ -19,17 +19,17 @@ import {
   wireError,
   writeOwnedRanges,
 } from '../../../model/wire/frame.ts'
-import { ABORT_REASONS, type Hello, LEAVES } from '../../../model/wire/worker-protocol.ts'
+import { ABORT_REASONS, type Hello, SHUTDOWN_HANDLE } from '../../../model/wire/worker-protocol.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { Network, NetworkEvents } from '../../../ports/network.ts'
 import type { Random } from '../../../ports/random.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
 import { PeerChannels } from '../peers/channels.ts'
-import { type GatewayAnswer, GatewaySession } from './gateway-session.ts'
+import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
 import { Gateways, type GatewaysOptions } from './gateways.ts'
 import { type ClientAttempt, ProxiedRuns } from './proxied-runs.ts'
-import { Unanswered } from './unanswered.ts'
-import { readUserMessage, type UserMessage, UserOutbox } from './user-channel.ts'
+import { PendingRequests } from './unanswered.ts'
+import { type AppMessage, AppOutbox, readAppMessage } from './user-channel.ts'
 
 export interface ClientOptions extends GatewaysOptions {
   /** How long a call waits without a gateway, in ms. A higher value hides longer outages but delays errors. */
@@ -61,9 +61,9 @@ export interface ClientPorts {
 /** The approximate frame size for resent requests. */
 const FRAME_BYTES = 1024 * 1024
 /** How long an attempt is detached before its owner is polled. Most attempts are resumed sooner. */
-const UNCLAIMED_MS = 1000
+const OWNER_QUERY_DELAY_MS = 1000
 /** The maximum number of concurrent queries about detached attempts. */
-const QUESTIONS_MAX = 1000
+const OWNER_QUERIES_MAX = 1000
 
 export class ClientProxy {
   readonly #clock: Clock
@@ -71,29 +71,31 @@ export class ClientProxy {
   readonly #options: ClientOptions
   readonly #channels: PeerChannels
   readonly #gateways: Gateways
-  readonly #unanswered: Unanswered
+  readonly #pendingRequests: PendingRequests
   readonly #runs: ProxiedRuns
   /** Detached attempts with an owner query in flight. */
-  readonly #questioned = new Set<ClientAttempt>()
+  readonly #queriedAttempts = new Set<ClientAttempt>()
   #sessions = 0
   #state: 'new' | 'open' | 'closing' | 'farewell' | 'ended' | 'over' = 'new'
-  #user: WorkerChannel | undefined
-  readonly #outbox = new UserOutbox()
+  #appChannel: WorkerChannel | undefined
+  readonly #outbox = new AppOutbox()
   #session: GatewaySession | undefined
   /** Whether the gateway has signaled that it is shutting down. */
-  #isLeaving = false
+  #isGatewayClosing = false
   #hello: Hello | undefined
   /** When a working gateway was last lost unexpectedly, in monotonic ms. */
   #lostAt = Number.NEGATIVE_INFINITY
-  #peersAt = Number.NEGATIVE_INFINITY
-  #lookedAt = 0
+  #peersRefreshedAt = Number.NEGATIVE_INFINITY
+  #checkedAt = 0
   #closeCall = 0
-  #tick: Timer | undefined
+  #probeTimer: Timer | undefined
   #deadline: Timer | undefined
-  #end: Timer | undefined
-  #first: { readonly resolve: () => void; readonly reject: (error: CarillonError) => void } | undefined
+  #closeTimer: Timer | undefined
+  #firstConnection:
+    | { readonly resolve: () => void; readonly reject: (error: CarillonError) => void }
+    | undefined
   /** The most recent handshake rejection. */
-  #refusal: CarillonError | undefined
+  #rejection: CarillonError | undefined
   /** Resolves when the proxy has stopped for any reason. */
   readonly stopped: Promise<void>
   #resolveStopped!: () => void
@@ -103,7 +105,7 @@ export class ClientProxy {
     this.#network = ports.network
     this.#options = options
     this.#gateways = new Gateways(ports, options, join)
-    this.#unanswered = new Unanswered({
+    this.#pendingRequests = new PendingRequests({
       countMax: options.unansweredMax,
       bytesMax: options.unansweredBytesMax,
     })
@@ -122,15 +124,15 @@ export class ClientProxy {
   async start(waitMs: number): Promise<void> {
     await this.#network.start(this.#events)
     this.#state = 'open'
-    this.#lookedAt = this.#clock.monotonic()
+    this.#checkedAt = this.#clock.monotonic()
     const first = new Promise<void>((resolve, reject) => {
-      this.#first = { resolve, reject }
+      this.#firstConnection = { resolve, reject }
     })
     const timer = this.#clock.setTimer(waitMs, () =>
-      this.#first?.reject(this.#refusal ?? this.#notConnected(waitMs)),
+      this.#firstConnection?.reject(this.#rejection ?? this.#notConnected(waitMs)),
     )
     this.#gateways.dial()
-    this.#again()
+    this.#scheduleCheck()
     try {
       await first
     } catch (error) {
@@ -138,39 +140,39 @@ export class ClientProxy {
       throw error
     } finally {
       timer.cancel()
-      this.#first = undefined
+      this.#firstConnection = undefined
     }
   }
 
   /** Connects the application thread. */
   attach(channel: WorkerChannel): void {
-    this.#user = channel
-    channel.start({ frame: bytes => this.#userFrame(bytes), closed: () => void this.stop() })
+    this.#appChannel = channel
+    channel.start({ frame: bytes => this.#onAppFrame(bytes), closed: () => void this.stop() })
     this.#flush()
   }
 
   /** Records and reports why a node rejected the handshake. */
   refused(code: string, line: string): void {
-    this.#refusal = new CarillonError(code as ErrorCode, line)
+    this.#rejection = new CarillonError(code as ErrorCode, line)
     this.#outbox.event({ type: 'refused', code, line })
     this.#flush()
   }
 
   /** The current gateway, once it has responded. */
   get gateway(): string | undefined {
-    return this.#session?.isProven === true ? this.#session.node : undefined
+    return this.#session?.hasResponded === true ? this.#session.node : undefined
   }
 
   /** Stops immediately, without responding to pending calls. Safe to call twice. */
   stop(): Promise<void> {
     if (this.#state === 'over') return this.stopped
     this.#state = 'over'
-    for (const timer of [this.#tick, this.#deadline, this.#end]) timer?.cancel()
-    this.#first?.reject(new CarillonError('CLOSED', 'The client was closed.'))
+    for (const timer of [this.#probeTimer, this.#deadline, this.#closeTimer]) timer?.cancel()
+    this.#firstConnection?.reject(new CarillonError('CLOSED', 'The client was closed.'))
     const session = this.#session
     this.#session = undefined
     session?.close()
-    this.#user?.close()
+    this.#appChannel?.close()
     this.#network.stop().then(this.#resolveStopped, this.#resolveStopped)
     return this.stopped
   }
@@ -181,7 +183,7 @@ export class ClientProxy {
     connected: (node, address) => {
       if (!this.#gateways.connected(node, address)) return
       this.#channels.connected(node)
-      this.#choose()
+      this.#chooseGateway()
       this.#flush()
     },
     disconnected: (node, why) => {
@@ -191,12 +193,13 @@ export class ClientProxy {
     },
     dialFailed: (address, why) => {
       this.#gateways.dialFailed(address, why)
-      if (this.#refusal !== undefined && this.#gateways.areClosed) this.#first?.reject(this.#refusal)
+      if (this.#rejection !== undefined && this.#gateways.haveAllRejected)
+        this.#firstConnection?.reject(this.#rejection)
     },
     frame: (node, plane, frame) => {
       if (plane !== 'calls') return
       // A fragment of a long frame also proves that the gateway is alive.
-      if (this.#session?.node === node) this.#session.heardAt = this.#clock.monotonic()
+      if (this.#session?.node === node) this.#session.lastReceivedAt = this.#clock.monotonic()
       this.#channels.frame(node, frame)
     },
     drained: (node, plane) => {
@@ -206,13 +209,13 @@ export class ClientProxy {
 
   // --- the gateway
 
-  #choose(): void {
+  #chooseGateway(): void {
     while (this.#session === undefined && !this.#isDone) {
       const node = this.#gateways.choose()
       if (node === undefined) break
       const channel = this.#channels.open(node, 'client')
       if (channel === undefined) this.#gateways.failed(node, 'connection lost')
-      else this.#begin(node, channel)
+      else this.#openSession(node, channel)
     }
     this.#armDeadline()
   }
@@ -221,15 +224,15 @@ export class ClientProxy {
     return this.#state === 'ended' || this.#state === 'over'
   }
 
-  #begin(node: string, channel: WorkerChannel): void {
+  #openSession(node: string, channel: WorkerChannel): void {
     const now = this.#clock.monotonic()
     const session = new GatewaySession(node, channel, this.#sessionHost, now)
     this.#session = session
     this.#sessions++
-    this.#isLeaving = false
-    this.#askPeers(session)
+    this.#isGatewayClosing = false
+    this.#refreshPeers(session)
     this.#sendHello()
-    for (const { bytes } of this.#unanswered) {
+    for (const { bytes } of this.#pendingRequests) {
       session.out.bytes(bytes)
       if (session.out.position >= FRAME_BYTES) session.flush()
       // The session closes if the resent messages overflow its buffer.
@@ -238,15 +241,15 @@ export class ClientProxy {
   }
 
   readonly #sessionHost = {
-    answered: (answer: GatewayAnswer): void => this.#answered(answer),
+    answered: (answer: GatewayResponse): void => this.#onResponse(answer),
     proven: (): void => {
-      this.#first?.resolve()
+      this.#firstConnection?.resolve()
       this.#armDeadline()
     },
     work: (session: GatewaySession, type: number, reader: ByteReader): void => {
       const at = this.#outbox.out.position
       try {
-        this.#work(session, type, reader)
+        this.#onWorkerMessage(session, type, reader)
       } catch (error) {
         // A partly written message must not reach the application thread.
         this.#outbox.out.truncate(at)
@@ -254,12 +257,12 @@ export class ClientProxy {
       }
     },
     heard: (session: GatewaySession): void => {
-      if (this.#isLeaving && this.#session === session) this.#lost(session, 'the node is closing')
+      if (this.#isGatewayClosing && this.#session === session) this.#failOver(session, 'the node is closing')
       this.#flush()
     },
     ended: (session: GatewaySession, isBroken: boolean): void => {
       if (this.#session !== session) return
-      this.#lost(
+      this.#failOver(
         session,
         isBroken ? 'the node sent an invalid message' : 'the node ended the session',
         isBroken,
@@ -269,133 +272,134 @@ export class ClientProxy {
   }
 
   /** Switches to another gateway. With `drop`, also closes the connection. */
-  #lost(session: GatewaySession, why: string, drop = false): void {
+  #failOver(session: GatewaySession, why: string, drop = false): void {
     this.#session = undefined
     // A graceful gateway shutdown does not restart the call deadlines, because the next gateway takes over immediately.
-    if (session.isProven && !this.#isLeaving) this.#lostAt = this.#clock.monotonic()
-    this.#runs.lost()
-    this.#questioned.clear()
+    if (session.hasResponded && !this.#isGatewayClosing) this.#lostAt = this.#clock.monotonic()
+    this.#runs.onSessionLost()
+    this.#queriedAttempts.clear()
     if (drop) this.#gateways.drop(session.node, why)
     else this.#gateways.failed(session.node, why)
     session.close()
-    if (this.#state === 'farewell') this.#ended()
-    else this.#choose()
+    if (this.#state === 'farewell') this.#finishClose()
+    else this.#chooseGateway()
   }
 
-  #askPeers(session: GatewaySession): void {
+  #refreshPeers(session: GatewaySession): void {
     const now = this.#clock.monotonic()
-    this.#peersAt = now
-    session.ask({ method: 'peers' }, now, answer => {
-      const { addresses } = (answer ?? {}) as Partial<CallAnswers['peers']>
+    this.#peersRefreshedAt = now
+    session.sendInternalCall({ method: 'peers' }, now, answer => {
+      const { addresses } = (answer ?? {}) as Partial<CallResponses['peers']>
       if (Array.isArray(addresses) && addresses.every(each => typeof each === 'string'))
-        this.#gateways.told(addresses)
+        this.#gateways.setDiscovered(addresses)
     })
   }
 
   /** Runs every `probeMs` to probe the gateway or find a new one. */
-  #look(): void {
+  #checkGateway(): void {
     const now = this.#clock.monotonic()
     const { probeMs, silenceMs, peersMs } = this.#options
     // If this thread was suspended, the gateway's responses may be waiting unread.
-    const wasAsleep = now - this.#lookedAt > 2 * probeMs
-    this.#lookedAt = now
+    const wasSuspended = now - this.#checkedAt > 2 * probeMs
+    this.#checkedAt = now
     this.#gateways.dial()
     const session = this.#session
-    if (session === undefined) this.#choose()
-    else if (wasAsleep) session.heardAt = now
+    if (session === undefined) this.#chooseGateway()
+    else if (wasSuspended) session.lastReceivedAt = now
     else if (session.silentSince === undefined) {
-      if (now - this.#peersAt >= peersMs) this.#askPeers(session)
+      if (now - this.#peersRefreshedAt >= peersMs) this.#refreshPeers(session)
       // This is the cheapest probe, because call 0 does not exist.
-      else session.ask({ method: 'forget', call: 0 }, now)
+      else session.sendInternalCall({ method: 'forget', call: 0 }, now)
     } else if (now - session.silentSince >= silenceMs)
-      this.#lost(session, 'the node stopped responding', true)
-    this.#lookAtLeft(now)
+      this.#failOver(session, 'the node stopped responding', true)
+    this.#checkDetachedAttempts(now)
     this.#flush()
-    this.#again()
+    this.#scheduleCheck()
   }
 
-  #lookAtLeft(now: number): void {
-    const session = this.#session?.isProven === true ? this.#session : undefined
+  #checkDetachedAttempts(now: number): void {
+    const session = this.#session?.hasResponded === true ? this.#session : undefined
     this.#runs.expire(session?.openedAt ?? now)
     if (session === undefined) return
-    for (const attempt of this.#runs.left) {
-      if (this.#questioned.size >= QUESTIONS_MAX || now - attempt.since < UNCLAIMED_MS) return
+    for (const attempt of this.#runs.detached) {
+      if (this.#queriedAttempts.size >= OWNER_QUERIES_MAX || now - attempt.since < OWNER_QUERY_DELAY_MS)
+        return
       // A cleanup attempt does not know the ID of its own task.
-      if (!attempt.isCleanUp && !this.#questioned.has(attempt)) this.#askOwner(session, attempt)
+      if (!attempt.isCleanUp && !this.#queriedAttempts.has(attempt)) this.#queryOwner(session, attempt)
     }
   }
 
-  #askOwner(session: GatewaySession, left: ClientAttempt): void {
-    const { taskId, life, firstLife, scheduledAt, attempt, fence } = left
+  #queryOwner(session: GatewaySession, detached: ClientAttempt): void {
+    const { taskId, life, firstLife, scheduledAt, attempt, fence } = detached
     const id = runIdOf(taskId, life, firstLife, scheduledAt)
-    this.#questioned.add(left)
-    session.ask({ method: 'owned', id, attempt, fence }, undefined, answer => {
-      this.#questioned.delete(left)
-      if ((answer as CallAnswers['owned'] | undefined)?.owned !== false) return
-      session.ask({ method: 'end', id }, undefined, end => {
-        const { state } = (end as CallAnswers['end'] | undefined)?.run ?? {}
+    this.#queriedAttempts.add(detached)
+    session.sendInternalCall({ method: 'owned', id, attempt, fence }, undefined, answer => {
+      this.#queriedAttempts.delete(detached)
+      if ((answer as CallResponses['owned'] | undefined)?.owned !== false) return
+      session.sendInternalCall({ method: 'end', id }, undefined, end => {
+        const { state } = (end as CallResponses['end'] | undefined)?.run ?? {}
         // Require a second denial. A new owner also denies an attempt whose start was not journaled, until it takes
         // over the run.
-        if (state === undefined && !left.wasDenied) left.wasDenied = true
-        else this.#runs.giveUp(left, state === 'cancelled' ? 'cancelled' : 'elsewhere')
+        if (state === undefined && !detached.wasDenied) detached.wasDenied = true
+        else this.#runs.abandon(detached, state === 'cancelled' ? 'cancelled' : 'elsewhere')
       })
     })
   }
 
-  #again(): void {
+  #scheduleCheck(): void {
     if (this.#state === 'over') return
-    this.#tick = this.#clock.setTimer(this.#options.probeMs, () => this.#look())
+    this.#probeTimer = this.#clock.setTimer(this.#options.probeMs, () => this.#checkGateway())
   }
 
   // --- from the gateway to the application thread
 
-  #answered({ call, kind, count, codes, bytes }: GatewayAnswer): void {
-    const message = this.#unanswered.get(call)
+  #onResponse({ call, kind, count, codes, bytes }: GatewayResponse): void {
+    const message = this.#pendingRequests.get(call)
     // The call has already been settled.
     if (message === undefined) return
     if (message.kind !== kind || message.count !== count)
       throw new CorruptBytes(`the response to call ${call} does not match the request`)
     // The gateway did not execute the call, so keep it for the next gateway.
     if (codes.includes('CLOSED') || codes.includes('ENGINE_STOPPED')) {
-      this.#isLeaving = true
+      this.#isGatewayClosing = true
       return
     }
-    this.#unanswered.settle(call)
+    this.#pendingRequests.settle(call)
     this.#outbox.out.bytes(bytes)
   }
 
-  #work(session: GatewaySession, type: number, reader: ByteReader): void {
+  #onWorkerMessage(session: GatewaySession, type: number, reader: ByteReader): void {
     if (this.#runs.fromGateway(type, reader, session.out)) return
-    if (type === MESSAGE.abort) this.#aborted(session, reader)
+    if (type === MESSAGE.abort) this.#onAbort(session, reader)
     else if (type === MESSAGE.near) writeOwnedRanges(this.#outbox.out, readOwnedRanges(reader))
-    else if (type === MESSAGE.event) this.#event(reader.utf8(JSON_BYTES_MAX))
+    else if (type === MESSAGE.event) this.#onEvent(reader.utf8(JSON_BYTES_MAX))
     else throw new CorruptBytes(`unknown message ${type}`)
   }
 
-  #aborted(session: GatewaySession, reader: ByteReader): void {
+  #onAbort(session: GatewaySession, reader: ByteReader): void {
     const handle = reader.varuint()
     const reason = ABORT_REASONS[reader.u8()]
     if (reason === undefined) throw new CorruptBytes('unknown abort reason')
-    if (handle !== LEAVES) this.#runs.aborted(handle, reason)
+    if (handle !== SHUTDOWN_HANDLE) this.#runs.aborted(handle, reason)
     // If there is no other gateway, stay with the closing one, which still accepts outcomes.
-    else if (this.#gateways.hasOther(session.node)) this.#isLeaving = true
+    else if (this.#gateways.hasOther(session.node)) this.#isGatewayClosing = true
   }
 
-  #event(text: string): void {
+  #onEvent(text: string): void {
     const { type } = JSON.parse(text) as EngineEvent
     // Hide the gateway's lifecycle events, which the application would mistake for the client's own.
-    if (type === 'stopped') this.#isLeaving = true
+    if (type === 'stopped') this.#isGatewayClosing = true
     if (type === 'stopped' || type === 'started') return
     this.#outbox.event(text)
   }
 
   // --- from the application thread to the gateway
 
-  #userFrame(bytes: Uint8Array): void {
+  #onAppFrame(bytes: Uint8Array): void {
     if (this.#state === 'over') return
     try {
       const reader = new ByteReader(bytes)
-      while (reader.remaining > 0) this.#userMessage(reader)
+      while (reader.remaining > 0) this.#onAppMessage(reader)
     } catch (error) {
       if (!(error instanceof CorruptBytes) && !(error instanceof SyntaxError)) throw error
       // This library wrote the frame, so corruption is a bug and later frames cannot be trusted.
@@ -407,9 +411,9 @@ export class ClientProxy {
     this.#flush()
   }
 
-  #userMessage(reader: ByteReader): void {
-    const message = readUserMessage(reader)
-    if (message.type === 'ask') this.#ask(message)
+  #onAppMessage(reader: ByteReader): void {
+    const message = readAppMessage(reader)
+    if (message.type === 'ask') this.#sendRequest(message)
     else if (message.type === 'forget') this.#forget(message)
     else if (message.type === 'close') this.#close(message)
     else if (message.type === 'hello') {
@@ -422,21 +426,21 @@ export class ClientProxy {
     }
   }
 
-  #ask(message: UserMessage & { readonly type: 'ask' }): void {
-    const { type: _, ...asked } = message
-    if (this.#unanswered.add({ ...asked, since: this.#clock.monotonic() })) {
-      this.#session?.out.bytes(asked.bytes)
+  #sendRequest(message: AppMessage & { readonly type: 'ask' }): void {
+    const { type: _, ...request } = message
+    if (this.#pendingRequests.add({ ...request, since: this.#clock.monotonic() })) {
+      this.#session?.out.bytes(request.bytes)
       return
     }
-    const { size, bytes } = this.#unanswered
+    const { size, bytes } = this.#pendingRequests
     const why = `Too many requests are waiting for a response (${size} requests, ${bytes} bytes). Await earlier calls first.`
-    this.#outbox.refuse(asked, new CarillonError('TOO_MANY', why))
+    this.#outbox.reject(request, new CarillonError('TOO_MANY', why))
   }
 
   /** Cancels a pending call. */
-  #forget({ call, of }: UserMessage & { readonly type: 'forget' }): void {
-    this.#unanswered.settle(of)
-    this.#session?.ask({ method: 'forget', call: of }, this.#clock.monotonic())
+  #forget({ call, of }: AppMessage & { readonly type: 'forget' }): void {
+    this.#pendingRequests.settle(of)
+    this.#session?.sendInternalCall({ method: 'forget', call: of }, this.#clock.monotonic())
     this.#outbox.answer(call, {})
   }
 
@@ -448,32 +452,32 @@ export class ClientProxy {
     const { worker, handlers } = hello
     const names = handlers.map(({ name }) => name)
     // Detached attempts use worker capacity that the gateway does not know about, so advertise less.
-    const left = new Map<string, number>()
-    let leftCount = 0
-    for (const { handler, outcome } of this.#runs.left) {
+    const detached = new Map<string, number>()
+    let detachedCount = 0
+    for (const { handler, outcome } of this.#runs.detached) {
       if (outcome !== undefined) continue
       const name = handlerOf(names[handler] ?? '')
-      left.set(name, (left.get(name) ?? 0) + 1)
-      leftCount++
+      detached.set(name, (detached.get(name) ?? 0) + 1)
+      detachedCount++
     }
-    const less = (window: number, taken = 0): number =>
+    const freeWindow = (window: number, taken = 0): number =>
       this.#state === 'open' ? Math.max(0, window - taken) : 0
-    const hasSeat = names.length > 0 && (this.#state === 'open' || this.#state === 'closing')
-    const seat = {
+    const isRegistered = names.length > 0 && (this.#state === 'open' || this.#state === 'closing')
+    const registration = {
       worker,
       session: this.#sessions,
       handlers: names,
-      left: leftCount > 0 ? [...left.keys()] : undefined,
+      left: detachedCount > 0 ? [...detached.keys()] : undefined,
     }
     const known: Hello = {
       ...hello,
-      window: less(hello.window, leftCount),
+      window: freeWindow(hello.window, detachedCount),
       handlers: handlers.map(each => ({
         ...each,
-        window: less(each.window, left.get(handlerOf(each.name))),
+        window: freeWindow(each.window, detached.get(handlerOf(each.name))),
       })),
-      running: this.#runs.remotesOf(hello.running),
-      seats: hasSeat ? [seat] : undefined,
+      running: this.#runs.remoteHandlesOf(hello.running),
+      seats: isRegistered ? [registration] : undefined,
     }
     session.out.u8(MESSAGE.hello)
     session.out.utf8(JSON.stringify(known))
@@ -485,7 +489,7 @@ export class ClientProxy {
     if (this.#runs.isHelloDue) this.#sendHello()
     this.#session?.flush()
     this.#armDeadline()
-    if (this.#user !== undefined) this.#outbox.flush(this.#user)
+    if (this.#appChannel !== undefined) this.#outbox.flush(this.#appChannel)
   }
 
   // --- no gateway
@@ -494,7 +498,7 @@ export class ClientProxy {
   #armDeadline(): void {
     this.#deadline?.cancel()
     this.#deadline = undefined
-    const oldest = this.#unanswered.oldestSince
+    const oldest = this.#pendingRequests.oldestSince
     if (oldest === undefined || this.gateway !== undefined || this.#isDone) return
     const at = Math.max(oldest, this.#lostAt) + this.#options.callDeadlineMs
     // Wait at least 1 ms, because rounding can make the timer due before the call has expired.
@@ -505,10 +509,10 @@ export class ClientProxy {
     const { callDeadlineMs } = this.#options
     const until = this.#clock.monotonic() - callDeadlineMs
     if (this.#lostAt <= until) {
-      const expired = this.#unanswered.expire(until)
+      const expired = this.#pendingRequests.expire(until)
       if (expired.length > 0) {
         const error = this.#notConnected(callDeadlineMs)
-        for (const message of expired) this.#outbox.refuse(message, error)
+        for (const message of expired) this.#outbox.reject(message, error)
       }
     }
     this.#flush()
@@ -525,41 +529,43 @@ export class ClientProxy {
   // --- shutdown
 
   /** Stops accepting runs, waits up to `graceMs` for running attempts, and then performs the closing handshake. */
-  #close({ call, graceMs }: UserMessage & { readonly type: 'close' }): void {
+  #close({ call, graceMs }: AppMessage & { readonly type: 'close' }): void {
     if (this.#state !== 'open') return this.#outbox.answer(call, {})
     this.#state = 'closing'
     this.#closeCall = call
     this.#sendHello()
-    this.#end = this.#clock.setTimer(graceMs, () => {
-      this.#farewell()
+    this.#closeTimer = this.#clock.setTimer(graceMs, () => {
+      this.#startClosingHandshake()
       this.#flush()
     })
   }
 
   #closeIfDone(): void {
     if (this.#state !== 'closing') return
-    if (this.#runs.size === 0 && this.#unanswered.countWithDeadline === 0) this.#farewell()
+    if (this.#runs.size === 0 && this.#pendingRequests.countWithDeadline === 0) this.#startClosingHandshake()
   }
 
-  #farewell(): void {
+  #startClosingHandshake(): void {
     if (this.#state !== 'closing') return
     this.#state = 'farewell'
-    this.#end?.cancel()
+    this.#closeTimer?.cancel()
     const session = this.#session
     // Return unfinished attempts, so that the gateway can dispatch them to other workers.
     this.#runs.close(session?.out ?? new ByteWriter())
     // This `hello` omits the client registration, so that no owner waits for this client.
     this.#sendHello()
-    if (session === undefined || !session.isProven) return this.#ended()
+    if (session === undefined || !session.hasResponded) return this.#finishClose()
     const { farewellMs } = this.#options
-    this.#end = this.#clock.setTimer(farewellMs, () => this.#ended())
-    session.ask({ method: 'forget', call: 0 }, this.#clock.monotonic(), () => this.#ended())
+    this.#closeTimer = this.#clock.setTimer(farewellMs, () => this.#finishClose())
+    session.sendInternalCall({ method: 'forget', call: 0 }, this.#clock.monotonic(), () =>
+      this.#finishClose(),
+    )
   }
 
-  #ended(): void {
+  #finishClose(): void {
     if (this.#state !== 'farewell') return
     this.#state = 'ended'
-    this.#end?.cancel()
+    this.#closeTimer?.cancel()
     this.#outbox.answer(this.#closeCall, {})
     this.#flush()
     // Let the response reach the application thread before its channel closes.

@@ -3,7 +3,7 @@
  * resent request.
  */
 
-export interface UnansweredMessage {
+export interface PendingRequest {
   readonly call: number
   readonly kind: 'schedule' | 'call'
   /** The number of expected results, which is one per task for `schedule`. */
@@ -15,19 +15,19 @@ export interface UnansweredMessage {
   readonly since: number
 }
 
-interface UnansweredOptions {
+interface PendingRequestLimits {
   readonly countMax: number
   readonly bytesMax: number
 }
 
-export class Unanswered implements Iterable<UnansweredMessage> {
-  readonly #options: UnansweredOptions
-  readonly #messages = new Map<number, UnansweredMessage>()
+export class PendingRequests implements Iterable<PendingRequest> {
+  readonly #options: PendingRequestLimits
+  readonly #messages = new Map<number, PendingRequest>()
   /** The requests that have a deadline, oldest first. */
-  readonly #withDeadline = new Map<number, UnansweredMessage>()
+  readonly #withDeadline = new Map<number, PendingRequest>()
   #bytes = 0
 
-  constructor(options: UnansweredOptions) {
+  constructor(options: PendingRequestLimits) {
     this.#options = options
   }
 
@@ -44,7 +44,7 @@ export class Unanswered implements Iterable<UnansweredMessage> {
   }
 
   /** Returns false without adding the request if a limit is reached or the call number is in use. */
-  add(message: UnansweredMessage): boolean {
+  add(message: PendingRequest): boolean {
     const { countMax, bytesMax } = this.#options
     // A single request may exceed the byte limit, because the sender already limits its size.
     const isFull = this.size >= countMax || (this.size > 0 && this.#bytes + message.bytes.length > bytesMax)
@@ -55,7 +55,7 @@ export class Unanswered implements Iterable<UnansweredMessage> {
     return true
   }
 
-  get(call: number): UnansweredMessage | undefined {
+  get(call: number): PendingRequest | undefined {
     return this.#messages.get(call)
   }
 
@@ -75,8 +75,8 @@ export class Unanswered implements Iterable<UnansweredMessage> {
   }
 
   /** Removes and returns the requests with a deadline that were made at or before `until`. */
-  expire(until: number): UnansweredMessage[] {
-    const expired: UnansweredMessage[] = []
+  expire(until: number): PendingRequest[] {
+    const expired: PendingRequest[] = []
     for (const message of this.#withDeadline.values()) {
       if (message.since > until) break
       expired.push(message)
@@ -86,7 +86,7 @@ export class Unanswered implements Iterable<UnansweredMessage> {
   }
 
   /** Iterates from oldest to newest. */
-  [Symbol.iterator](): IterableIterator<UnansweredMessage> {
+  [Symbol.iterator](): IterableIterator<PendingRequest> {
     return this.#messages.values()
   }
 }

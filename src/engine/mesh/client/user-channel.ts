@@ -14,10 +14,10 @@ import {
 } from '../../../model/wire/frame.ts'
 import type { Hello } from '../../../model/wire/worker-protocol.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
-import type { UnansweredMessage } from './unanswered.ts'
+import type { PendingRequest } from './unanswered.ts'
 
 /** Buffers messages for the application thread and sends them as one frame per turn. */
-export class UserOutbox {
+export class AppOutbox {
   readonly out = new ByteWriter(16 * 1024)
 
   answer(call: number, answer: object): void {
@@ -28,10 +28,7 @@ export class UserOutbox {
   }
 
   /** Writes an error response in the format that this kind of call expects. */
-  refuse(
-    { call, kind, count }: Pick<UnansweredMessage, 'call' | 'kind' | 'count'>,
-    error: CarillonError,
-  ): void {
+  reject({ call, kind, count }: Pick<PendingRequest, 'call' | 'kind' | 'count'>, error: CarillonError): void {
     const { out } = this
     const text = JSON.stringify(wireError(error))
     out.u8(kind === 'call' ? MESSAGE.answer : MESSAGE.scheduled)
@@ -62,7 +59,7 @@ export class UserOutbox {
   }
 }
 
-export type UserMessage =
+export type AppMessage =
   /** A request that needs a response. `bytes` is a copy of the whole message. */
   | {
       readonly type: 'ask'
@@ -81,7 +78,7 @@ export type UserMessage =
 const HELLO_BYTES_MAX = 4 * 1024 * 1024
 
 /** Throws CorruptBytes or SyntaxError. */
-export function readUserMessage(reader: ByteReader): UserMessage {
+export function readAppMessage(reader: ByteReader): AppMessage {
   const from = reader.position
   const type = reader.u8()
   if (type === MESSAGE.schedule) {

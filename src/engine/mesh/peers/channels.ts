@@ -24,7 +24,7 @@ interface PeerChannelsHost {
 /** The maximum number of incoming sessions per peer. */
 const SESSIONS_MAX = 16
 /** The send buffer limit per peer. A higher value absorbs longer bursts but uses more memory when a peer is slow. */
-const WAITING_BYTES_MAX = 256 * 1024 * 1024
+const SEND_BUFFER_BYTES_MAX = 256 * 1024 * 1024
 /** Fits the largest response plus the other messages of the same turn. */
 const CHANNEL_FRAME_BYTES_MAX = JSON_BYTES_MAX + 16 * 1024 * 1024
 
@@ -49,7 +49,7 @@ export class PeerChannels {
   constructor(
     network: Pick<Network, 'send' | 'disconnect' | 'frameBytesMax'>,
     host: PeerChannelsHost,
-    waitingBytesMax = WAITING_BYTES_MAX,
+    waitingBytesMax = SEND_BUFFER_BYTES_MAX,
   ) {
     this.#network = network
     this.#host = host
@@ -74,7 +74,7 @@ export class PeerChannels {
     const peer = this.#peers.get(node)
     if (peer === undefined) return undefined
     const number = peer.nextNumber++
-    const channel = this.#channel(peer, number, false)
+    const channel = this.#createChannel(peer, number, false)
     this.#send(peer, KIND.open, false, number, new Uint8Array([SESSION_KINDS.indexOf(kind)]))
     return channel
   }
@@ -99,10 +99,10 @@ export class PeerChannels {
     const reader = new ByteReader(frame)
     const kind = reader.u8()
     // Each side numbers its own sessions, so a flag identifies the side that opened this session.
-    const isTheirs = reader.u8() === 0
+    const isIncoming = reader.u8() === 0
     const number = reader.u32le()
-    if (kind === KIND.open) return this.#opened(peer, number, isTheirs, SESSION_KINDS[reader.u8()])
-    const channel = peer.channels.get(keyOf(number, isTheirs))
+    if (kind === KIND.open) return this.#acceptSession(peer, number, isIncoming, SESSION_KINDS[reader.u8()])
+    const channel = peer.channels.get(keyOf(number, isIncoming))
     // The peer may not know yet that this side closed the session.
     if (channel === undefined) return
     if (kind === KIND.close) channel.lost()
@@ -111,17 +111,18 @@ export class PeerChannels {
     else throw new CorruptBytes(`a frame of sessions of kind ${kind}`)
   }
 
-  #opened(peer: Peer, number: number, isTheirs: boolean, kind: SessionKind | undefined): void {
-    if (!isTheirs || kind === undefined || peer.channels.has(keyOf(number, true)))
+  #acceptSession(peer: Peer, number: number, isIncoming: boolean, kind: SessionKind | undefined): void {
+    if (!isIncoming || kind === undefined || peer.channels.has(keyOf(number, true)))
       throw new CorruptBytes('a session that is not opened as it should be')
-    let theirs = 0
-    for (const key of peer.channels.keys()) if (key >= 0) theirs++
-    if (theirs >= SESSIONS_MAX) throw new CorruptBytes(`more than ${SESSIONS_MAX} sessions of one peer`)
-    this.#host.opened(peer.node, kind, this.#channel(peer, number, true))
+    let incomingCount = 0
+    for (const key of peer.channels.keys()) if (key >= 0) incomingCount++
+    if (incomingCount >= SESSIONS_MAX)
+      throw new CorruptBytes(`more than ${SESSIONS_MAX} sessions of one peer`)
+    this.#host.opened(peer.node, kind, this.#createChannel(peer, number, true))
   }
 
-  #channel(peer: Peer, number: number, isTheirs: boolean): PeerChannel {
-    const key = keyOf(number, isTheirs)
+  #createChannel(peer: Peer, number: number, isIncoming: boolean): PeerChannel {
+    const key = keyOf(number, isIncoming)
     const partMax = this.#network.frameBytesMax.calls - HEAD_BYTES
     const channel = new PeerChannel({
       send: bytes => {
@@ -131,23 +132,23 @@ export class PeerChannels {
         for (let from = 0; from < bytes.length; from += partMax) {
           const to = Math.min(bytes.length, from + partMax)
           const kind = to === bytes.length ? KIND.last : KIND.part
-          this.#send(peer, kind, isTheirs, number, bytes.subarray(from, to))
+          this.#send(peer, kind, isIncoming, number, bytes.subarray(from, to))
         }
       },
-      ended: tell => {
+      ended: notifyPeer => {
         peer.channels.delete(key)
-        if (tell) this.#send(peer, KIND.close, isTheirs, number, NOTHING)
+        if (notifyPeer) this.#send(peer, KIND.close, isIncoming, number, NOTHING)
       },
     })
     peer.channels.set(key, channel)
     return channel
   }
 
-  #send(peer: Peer, kind: number, isTheirs: boolean, number: number, bytes: Uint8Array): void {
+  #send(peer: Peer, kind: number, isIncoming: boolean, number: number, bytes: Uint8Array): void {
     if (this.#peers.get(peer.node) !== peer) return
     out.reset()
     out.u8(kind)
-    out.u8(isTheirs ? 1 : 0)
+    out.u8(isIncoming ? 1 : 0)
     out.u32le(number)
     out.bytes(bytes)
     const frame = out.take()
@@ -171,21 +172,21 @@ const NOTHING = new Uint8Array(0)
 const out = new ByteWriter(4096)
 
 /** Incoming sessions have keys from 0 up. Outgoing sessions have keys from -1 down. */
-function keyOf(number: number, isTheirs: boolean): number {
-  return isTheirs ? number : -1 - number
+function keyOf(number: number, isIncoming: boolean): number {
+  return isIncoming ? number : -1 - number
 }
 
 interface PeerChannelHost {
   send(bytes: Uint8Array): void
-  ended(tell: boolean): void
+  ended(notifyPeer: boolean): void
 }
 
 class PeerChannel implements WorkerChannel {
   readonly #host: PeerChannelHost
   #events: WorkerChannelEvents | undefined
   #isOpen = true
-  #parts: Uint8Array[] = []
-  #partBytes = 0
+  #fragments: Uint8Array[] = []
+  #fragmentBytes = 0
 
   constructor(host: PeerChannelHost) {
     this.#host = host
@@ -210,22 +211,22 @@ class PeerChannel implements WorkerChannel {
 
   received(part: Uint8Array, isLast: boolean): void {
     if (!this.#isOpen) return
-    this.#partBytes += part.length
-    if (this.#partBytes > CHANNEL_FRAME_BYTES_MAX)
+    this.#fragmentBytes += part.length
+    if (this.#fragmentBytes > CHANNEL_FRAME_BYTES_MAX)
       throw new CorruptBytes(`a frame of a session of more than ${CHANNEL_FRAME_BYTES_MAX} bytes`)
-    this.#parts.push(part)
+    this.#fragments.push(part)
     if (!isLast) return
-    const whole = this.#parts.length === 1 ? part : Buffer.concat(this.#parts)
-    this.#parts = []
-    this.#partBytes = 0
+    const whole = this.#fragments.length === 1 ? part : Buffer.concat(this.#fragments)
+    this.#fragments = []
+    this.#fragmentBytes = 0
     this.#events?.frame(whole)
   }
 
-  #end(tell: boolean): void {
+  #end(notifyPeer: boolean): void {
     if (!this.#isOpen) return
     this.#isOpen = false
-    this.#parts = []
-    this.#host.ended(tell)
+    this.#fragments = []
+    this.#host.ended(notifyPeer)
     this.#events?.closed()
   }
 }

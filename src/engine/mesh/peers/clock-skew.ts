@@ -7,7 +7,7 @@
  * Otherwise, a fast clock would start runs early. The wait lasts at most `COMPARISON_TIMEOUT_MS`.
  */
 
-import type { CallAnswers } from '../../../model/wire/calls.ts'
+import type { CallResponses } from '../../../model/wire/calls.ts'
 import { parseJson } from '../../../model/wire/frame.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { PeerLink } from './links.ts'
@@ -18,11 +18,11 @@ export interface ClockSkewsParts {
   /** Called when the local clock jumps. No run may start until `isCompared()` returns true. */
   readonly wasSet: () => void
   /** Called with the local clock's error (positive if ahead), or with undefined once the clock is correct again. */
-  readonly judged: (wrongByMs: number | undefined) => void
+  readonly statusChanged: (wrongByMs: number | undefined) => void
   /** The offset that turns this node's clock into that of the majority, ms. It is 0 unless the clock is wrong. */
   readonly corrected?: (byMs: number) => void
   /** The response also carries the node's capabilities, name, voters and freeze state. */
-  readonly answered: (node: string, answer: Partial<CallAnswers['clock']>) => void
+  readonly answered: (node: string, answer: Partial<CallResponses['clock']>) => void
   /** Whether the node still needs information that only a clock response carries. */
   readonly isMissing: () => boolean
 }
@@ -30,7 +30,7 @@ export interface ClockSkewsParts {
 interface Skew {
   readonly ms: number
   /** The maximum measurement error. */
-  readonly doubtMs: number
+  readonly uncertaintyMs: number
   /** The node has not answered since this node's clock was set. */
   readonly isAssumed?: boolean
   /** The node reports that a majority agrees with its clock. */
@@ -45,30 +45,30 @@ export interface ClockSkewsOptions {
 }
 
 const STEP_MS_MIN = 1000
-const PATIENCE_MS = 2000
+const COMPARISON_TIMEOUT_MS = 2000
 /** Timers read the wall clock once a second, so they may use the old time for this long after a jump. */
-const READ_MS = 1100
-const AGAIN_MS = 50
-const AGAIN_MS_MAX = 2000
+const TIMER_RESYNC_MS = 1100
+const RETRY_MS = 50
+const RETRY_MS_MAX = 2000
 
 export class ClockSkews {
   readonly #parts: ClockSkewsParts
   readonly #options: ClockSkewsOptions
   readonly #byNode = new Map<string, Skew>()
   /** The nodes that have yet to respond in the current comparison. */
-  readonly #asked = new Set<string>()
+  readonly #pendingNodes = new Set<string>()
   /** When the current comparison began, in monotonic ms. Undefined until the first peer connects. */
-  #since: number | undefined
+  #comparingSince: number | undefined
   #isCompared = false
-  #hasBegun = false
+  #wasComparedBefore = false
   /** Whether any node has responded in the current comparison. */
-  #hasAnswer = false
+  #hasResponse = false
   #isWrong = false
   #isStopped = false
   /** Wall time minus monotonic time. A change in this value reveals a clock jump. */
   #offset: number
   #timer: Timer | undefined
-  #again: Timer | undefined
+  #retryTimer: Timer | undefined
 
   constructor(parts: ClockSkewsParts, options: ClockSkewsOptions) {
     this.#parts = parts
@@ -83,25 +83,25 @@ export class ClockSkews {
    */
   of(node: string): number | undefined {
     const skew = this.#byNode.get(node)
-    return skew === undefined ? undefined : Math.round(certainMs(skew))
+    return skew === undefined ? undefined : Math.round(minimumSkewMs(skew))
   }
 
   /** This clock belongs to a majority of at least three known clocks. The last measurement of an unreachable node counts. */
   get isConfirmed(): boolean {
     const others = [...this.#byNode.values()]
-    const agreeing = others.filter(skew => Math.abs(certainMs(skew)) < RIGHT_MS)
+    const agreeing = others.filter(skew => Math.abs(minimumSkewMs(skew)) < RECOVERED_SKEW_MS)
     return others.length >= 2 && agreeing.length * 2 >= others.length
   }
 
   /** Whether the comparison has finished or timed out. Also true if there are no peers. */
   isCompared(): boolean {
-    if (this.#isCompared || this.#since === undefined) return true
-    const waitedMs = this.#parts.clock.monotonic() - this.#since
-    const isSoon = this.#hasBegun && waitedMs < READ_MS
-    if (isSoon || (waitedMs < PATIENCE_MS && !this.#isClear)) return false
+    if (this.#isCompared || this.#comparingSince === undefined) return true
+    const waitedMs = this.#parts.clock.monotonic() - this.#comparingSince
+    const isSoon = this.#wasComparedBefore && waitedMs < TIMER_RESYNC_MS
+    if (isSoon || (waitedMs < COMPARISON_TIMEOUT_MS && !this.#isConclusive)) return false
     this.#isCompared = true
-    this.#hasBegun = true
-    if (this.#hasAnswer) this.#judge()
+    this.#wasComparedBefore = true
+    if (this.#hasResponse) this.#evaluate()
     return true
   }
 
@@ -109,20 +109,24 @@ export class ClockSkews {
    * Whether a majority agrees with the local clock, or all peers have responded. At startup, the second case requires
    * at least three nodes.
    */
-  get #isClear(): boolean {
-    const nodes = new Set([...this.#byNode.keys(), ...this.#asked])
+  get #isConclusive(): boolean {
+    const nodes = new Set([...this.#byNode.keys(), ...this.#pendingNodes])
     let near = 1
-    for (const [node, { ms }] of this.#byNode) if (!this.#asked.has(node) && Math.abs(ms) < WRONG_MS) near++
-    return near > (nodes.size + 1) / 2 || (this.#asked.size === 0 && (nodes.size > 1 || this.#hasBegun))
+    for (const [node, { ms }] of this.#byNode)
+      if (!this.#pendingNodes.has(node) && Math.abs(ms) < WRONG_SKEW_MS) near++
+    return (
+      near > (nodes.size + 1) / 2 ||
+      (this.#pendingNodes.size === 0 && (nodes.size > 1 || this.#wasComparedBefore))
+    )
   }
 
   opened(link: PeerLink): void {
-    this.#since ??= this.#parts.clock.monotonic()
-    this.#ask(link)
+    this.#comparingSince ??= this.#parts.clock.monotonic()
+    this.#queryClock(link)
   }
 
   /** Detects a jump of the wall clock. Call this before any action that depends on the time. */
-  look(): void {
+  detectJump(): void {
     const { clock } = this.#parts
     const offset = clock.now() - clock.monotonic()
     const stepMs = offset - this.#offset
@@ -139,64 +143,64 @@ export class ClockSkews {
       this.#byNode.set(node, { ...skew, ms: skew.ms - stepMs, isAssumed: true })
     this.#correct()
     // Repeated jumps must not extend a comparison forever.
-    if (this.#isCompared) this.#since = clock.monotonic()
+    if (this.#isCompared) this.#comparingSince = clock.monotonic()
     this.#isCompared = false
-    this.#hasAnswer = false
-    for (const link of links()) this.#ask(link)
+    this.#hasResponse = false
+    for (const link of links()) this.#queryClock(link)
     wasSet()
   }
 
   /** Polls the peers with exponential backoff while `isMissing()` returns true. */
-  askWhileMissing(afterMs = AGAIN_MS): void {
+  pollWhileMissing(afterMs = RETRY_MS): void {
     const { clock, isMissing, links } = this.#parts
-    if (this.#isStopped || this.#again !== undefined || !isMissing()) return
-    this.#again = clock.setTimer(afterMs, () => {
-      this.#again = undefined
-      if (isMissing()) for (const link of links()) this.#ask(link)
-      this.askWhileMissing(Math.min(2 * afterMs, AGAIN_MS_MAX))
+    if (this.#isStopped || this.#retryTimer !== undefined || !isMissing()) return
+    this.#retryTimer = clock.setTimer(afterMs, () => {
+      this.#retryTimer = undefined
+      if (isMissing()) for (const link of links()) this.#queryClock(link)
+      this.pollWhileMissing(Math.min(2 * afterMs, RETRY_MS_MAX))
     })
   }
 
   stop(): void {
     this.#isStopped = true
     this.#timer?.cancel()
-    this.#again?.cancel()
+    this.#retryTimer?.cancel()
   }
 
   #arm(): void {
     this.#timer = this.#parts.clock.setTimer(this.#options.skewMs, () => {
-      for (const link of this.#parts.links()) this.#ask(link)
+      for (const link of this.#parts.links()) this.#queryClock(link)
       this.#arm()
     })
   }
 
-  #ask(link: PeerLink): void {
+  #queryClock(link: PeerLink): void {
     if (link.isFull) return
     const { clock } = this.#parts
     const from = clock.monotonic()
-    if (!this.#isCompared) this.#asked.add(link.node)
-    const without = (): void => void this.#asked.delete(link.node)
+    if (!this.#isCompared) this.#pendingNodes.add(link.node)
+    const clearPending = (): void => void this.#pendingNodes.delete(link.node)
     link.call(
       { method: 'clock' },
       {
         answered: json => {
-          const answer = parseJson(json) as Partial<CallAnswers['clock']>
+          const answer = parseJson(json) as Partial<CallResponses['clock']>
           this.#parts.answered(link.node, answer)
           const { now } = answer
-          const doubtMs = (clock.monotonic() - from) / 2
-          without()
+          const uncertaintyMs = (clock.monotonic() - from) / 2
+          clearPending()
           if (typeof now !== 'number') return
           this.#byNode.set(link.node, {
-            ms: now - (clock.now() - doubtMs),
-            doubtMs,
+            ms: now - (clock.now() - uncertaintyMs),
+            uncertaintyMs,
             isConfirmed: answer.isConfirmed === true,
           })
-          this.#hasAnswer = true
-          if (this.#isCompared) this.#judge()
+          this.#hasResponse = true
+          if (this.#isCompared) this.#evaluate()
           else this.isCompared()
         },
-        refused: without,
-        lost: without,
+        refused: clearPending,
+        lost: clearPending,
       },
     )
   }
@@ -211,22 +215,23 @@ export class ClockSkews {
   #correct(): void {
     const all = this.#votes()
     const measured = all.filter(({ isAssumed }) => isAssumed !== true)
-    const agreeing = measured.filter(skew => Math.abs(certainMs(skew)) < RIGHT_MS)
+    const agreeing = measured.filter(skew => Math.abs(minimumSkewMs(skew)) < RECOVERED_SKEW_MS)
     const isOverruled = this.#isWrong && agreeing.length * 2 <= measured.length
     this.#parts.corrected?.(isOverruled ? Math.round(majoritySkew(all.map(({ ms }) => ms))) : 0)
   }
 
-  #judge(): void {
-    const skews = this.#votes().map(certainMs)
-    const was = this.#isWrong
-    this.#isWrong = isWrong(skews, was)
+  #evaluate(): void {
+    const skews = this.#votes().map(minimumSkewMs)
+    const wasWrong = this.#isWrong
+    this.#isWrong = isWrong(skews, wasWrong)
     this.#correct()
-    if (this.#isWrong !== was) this.#parts.judged(this.#isWrong ? -majoritySkew(skews) : undefined)
+    if (this.#isWrong !== wasWrong)
+      this.#parts.statusChanged(this.#isWrong ? -majoritySkew(skews) : undefined)
   }
 }
 
 /** Returns the part of a skew that network latency cannot explain. */
-function certainMs({ ms, doubtMs }: Skew): number {
+function minimumSkewMs({ ms, uncertaintyMs: doubtMs }: Skew): number {
   const certain = Math.max(0, Math.abs(ms) - doubtMs)
   return ms < 0 && certain > 0 ? -certain : certain
 }
@@ -242,9 +247,9 @@ function certainMs({ ms, doubtMs }: Skew): number {
 /**
  * The skew at which a clock counts as wrong. A lower value would cause needless handovers on routine clock adjustments.
  */
-export const WRONG_MS = 5000
+export const WRONG_SKEW_MS = 5000
 /** The skew below which a wrong clock counts as correct again. The lower threshold prevents flapping. */
-export const RIGHT_MS = 2500
+export const RECOVERED_SKEW_MS = 2500
 
 /**
  * Returns how far the majority is ahead of the local clock in ms, or 0 without a majority. Each skew is a peer's time
@@ -259,8 +264,8 @@ export function majoritySkew(skews: Iterable<number>): number {
 }
 
 /** Whether the local clock is wrong. The previous result selects the threshold. */
-export function isWrong(skews: Iterable<number>, was: boolean): boolean {
-  return Math.abs(majoritySkew(skews)) >= (was ? RIGHT_MS : WRONG_MS)
+export function isWrong(skews: Iterable<number>, wasWrong: boolean): boolean {
+  return Math.abs(majoritySkew(skews)) >= (wasWrong ? RECOVERED_SKEW_MS : WRONG_SKEW_MS)
 }
 
 /** The warning code for a wrong clock. */

@@ -9,22 +9,22 @@ import { backoffMs, sleep } from '../../../lib/try-again.ts'
 import type { FreezeState } from '../../../model/task/freeze.ts'
 import type { StatusView } from '../../../model/task/views.ts'
 import {
-  type CallAnswers,
   type CallRequest,
-  type FreezesElsewhere,
-  type KnownElsewhere,
-  type NotedElsewhere,
-  rangesText,
+  type CallResponses,
+  encodeRangeSet,
+  type PeerFreezeStates,
+  type PeerRunNotes,
+  type PeerTaskReports,
 } from '../../../model/wire/calls.ts'
 import { parseJson } from '../../../model/wire/frame.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { isNotedRun } from '../../requests/history.ts'
 import { isKnownTask, isStatus } from '../../requests/merged-answers.ts'
-import { askLink, type PeerLink } from './links.ts'
-import type { AgainOptions } from './owner-lookup.ts'
+import { callWithTimeout, type PeerLink } from './links.ts'
+import type { RetryBackoffOptions } from './owner-lookup.ts'
 
-interface AllRangesParts {
+interface RangeFanOutParts {
   readonly clock: Clock
   readonly self: string
   readonly ranges: number
@@ -33,12 +33,12 @@ interface AllRangesParts {
   readonly link: (node: string) => PeerLink | undefined
 }
 
-interface AllRangesOptions extends AgainOptions {
+interface RangeFanOutOptions extends RetryBackoffOptions {
   readonly callDeadlineMs: number
 }
 
 /** Describes how to build a query's remote request, run it locally and parse a remote response. */
-export interface RangesQuestion<A> {
+export interface RangesQuery<A> {
   readonly request: (ranges: string) => CallRequest
   readonly here: (ranges: ReadonlySet<number>) => Promise<A>
   /** Throws CorruptBytes. */
@@ -46,44 +46,45 @@ export interface RangesQuestion<A> {
 }
 
 /** After this timeout, the query moves on to another replica. */
-const ANSWER_MS = 3000
+const RESPONSE_TIMEOUT_MS = 3000
 
-export class AllRanges {
-  readonly #parts: AllRangesParts
-  readonly #options: AllRangesOptions
+export class RangeFanOut {
+  readonly #parts: RangeFanOutParts
+  readonly #options: RangeFanOutOptions
 
-  constructor(parts: AllRangesParts, options: AllRangesOptions) {
+  constructor(parts: RangeFanOutParts, options: RangeFanOutOptions) {
     this.#parts = parts
     this.#options = options
   }
 
   /** Rejects with NOT_OWNER if no replica of some range responds. */
-  async ask<A>(question: RangesQuestion<A>): Promise<A[]> {
+  async query<A>(query: RangesQuery<A>): Promise<A[]> {
     const { clock, ranges } = this.#parts
     const until = clock.monotonic() + this.#options.callDeadlineMs
     const answers: A[] = []
-    const silent = new Map<string, CarillonError>()
-    const left = new Set(Array.from({ length: ranges }, (_, range) => range))
-    for (let tries = 0; left.size > 0; tries++) {
-      const byNode = this.#assigned(left, silent)
+    const failedNodes = new Map<string, CarillonError>()
+    const remaining = new Set(Array.from({ length: ranges }, (_, range) => range))
+    for (let tries = 0; remaining.size > 0; tries++) {
+      const byNode = this.#assignRanges(remaining, failedNodes)
       const asked = [...byNode].map(async ([node, own]) => {
-        const answer = await this.#askNode(node, own, question)
-        if (answer instanceof CarillonError) return void silent.set(node, answer)
+        const answer = await this.#queryNode(node, own, query)
+        if (answer instanceof CarillonError) return void failedNodes.set(node, answer)
         answers.push(answer)
-        for (const range of own) left.delete(range)
+        for (const range of own) remaining.delete(range)
       })
       await Promise.all(asked)
-      if (left.size === 0 || byNode.size > 0) continue
-      if (clock.monotonic() >= until) throw unanswered(left, ranges, [...silent.values()].at(-1))
+      if (remaining.size === 0 || byNode.size > 0) continue
+      if (clock.monotonic() >= until)
+        throw unavailableRangesError(remaining, ranges, [...failedNodes.values()].at(-1))
       // Every replica of the remaining ranges has failed, so back off and try them all again.
-      silent.clear()
+      failedNodes.clear()
       await sleep(clock, backoffMs(this.#options.again, tries))
     }
     return answers
   }
 
   /** Sends the request once to every live replica of every range. Rejects unless all replicas confirm it. */
-  async tell({ request, here }: Omit<RangesQuestion<unknown>, 'read'>): Promise<void> {
+  async broadcast({ request, here }: Omit<RangesQuery<unknown>, 'read'>): Promise<void> {
     const { clock, self, ranges, replicas, link } = this.#parts
     const byNode = new Map<string, Set<number>>()
     for (let range = 0; range < ranges; range++) {
@@ -95,20 +96,29 @@ export class AllRanges {
         )
       for (const node of nodes) byNode.set(node, (byNode.get(node) ?? new Set<number>()).add(range))
     }
-    const told = [...byNode].map(([node, own]) =>
+    const confirmations = [...byNode].map(([node, own]) =>
       node === self
         ? here(own)
-        : askLink(clock, node, link(node), request(rangesText(own)), this.#options.callDeadlineMs),
+        : callWithTimeout(
+            clock,
+            node,
+            link(node),
+            request(encodeRangeSet(own)),
+            this.#options.callDeadlineMs,
+          ),
     )
-    await Promise.all(told)
+    await Promise.all(confirmations)
   }
 
-  #assigned(left: ReadonlySet<number>, silent: ReadonlyMap<string, unknown>): Map<string, Set<number>> {
+  #assignRanges(
+    remaining: ReadonlySet<number>,
+    failedNodes: ReadonlyMap<string, unknown>,
+  ): Map<string, Set<number>> {
     const { self, replicas, link } = this.#parts
     const byNode = new Map<string, Set<number>>()
-    for (const range of left) {
+    for (const range of remaining) {
       const node = replicas(range).find(
-        each => !silent.has(each) && (each === self || link(each)?.isFull === false),
+        each => !failedNodes.has(each) && (each === self || link(each)?.isFull === false),
       )
       if (node === undefined) continue
       byNode.set(node, (byNode.get(node) ?? new Set<number>()).add(range))
@@ -117,16 +127,16 @@ export class AllRanges {
   }
 
   /** Returns errors that are transient or specific to this node, and throws all other errors. */
-  async #askNode<A>(
+  async #queryNode<A>(
     node: string,
     ranges: ReadonlySet<number>,
-    { request, here, read }: RangesQuestion<A>,
+    { request, here, read }: RangesQuery<A>,
   ): Promise<A | CarillonError> {
     if (node === this.#parts.self) return here(ranges)
     try {
       const { clock, link } = this.#parts
-      const asked = request(rangesText(ranges))
-      return read(parseJson(await askLink(clock, node, link(node), asked, ANSWER_MS)))
+      const asked = request(encodeRangeSet(ranges))
+      return read(parseJson(await callWithTimeout(clock, node, link(node), asked, RESPONSE_TIMEOUT_MS)))
     } catch (error) {
       if (isCarillonError(error, 'INVALID')) throw error
       if (isCarillonError(error)) return error
@@ -138,15 +148,15 @@ export class AllRanges {
   }
 }
 
-function unanswered(
-  left: ReadonlySet<number>,
+function unavailableRangesError(
+  remaining: ReadonlySet<number>,
   ranges: number,
   cause: CarillonError | undefined,
 ): CarillonError {
   const why = cause === undefined ? 'No replica is connected.' : cause.message
   return new CarillonError(
     'NOT_OWNER',
-    `Cannot read part of the run history (${left.size} of ${ranges} hash ranges). Request this page again when the nodes that store it are reachable. Cause: ${why}`,
+    `Cannot read part of the run history (${remaining.size} of ${ranges} hash ranges). Request this page again when the nodes that store it are reachable. Cause: ${why}`,
     { cause },
   )
 }
@@ -165,10 +175,10 @@ interface OtherNodesParts {
 }
 
 /** The timeout for a replica's response about a task. The caller can retry after a timeout. */
-const KNOWN_MS = 1000
-const STATUS_MS = 500
+const REPLICA_TIMEOUT_MS = 1000
+const STATUS_TIMEOUT_MS = 500
 /** Includes the time to sync the freeze state to disk. */
-const FREEZE_MS = 2000
+const FREEZE_TIMEOUT_MS = 2000
 /**
  * The maximum number of nodes queried for their status. Nodes are picked in ID order, so all callers pick the same
  * ones.
@@ -187,34 +197,34 @@ export class OtherNodes {
   }
 
   get live(): readonly string[] {
-    return this.#live(() => true)
+    return this.#liveNodes(() => true)
   }
 
   async ask(node: string, request: CallRequest, withinMs: number): Promise<unknown> {
     const { clock, link } = this.#parts
-    return parseJson(await askLink(clock, node, link(node), request, withinMs))
+    return parseJson(await callWithTimeout(clock, node, link(node), request, withinMs))
   }
 
-  async known(id: string): Promise<KnownElsewhere> {
-    const { answers, isWhole } = await this.#askReplicas(id, { method: 'known', id })
+  async known(id: string): Promise<PeerTaskReports> {
+    const { answers, isWhole } = await this.#queryReplicas(id, { method: 'known', id })
     return { answers: answers.filter(isKnownTask), isWhole }
   }
 
-  async noted(id: string, at: number): Promise<NotedElsewhere> {
-    const { answers, isWhole } = await this.#askReplicas(id, { method: 'noted', id, at })
+  async noted(id: string, at: number): Promise<PeerRunNotes> {
+    const { answers, isWhole } = await this.#queryReplicas(id, { method: 'noted', id, at })
     return { answers: answers.filter(isNotedRun), isWhole }
   }
 
-  async #askReplicas(id: string, request: CallRequest): Promise<{ answers: unknown[]; isWhole: boolean }> {
+  async #queryReplicas(id: string, request: CallRequest): Promise<{ answers: unknown[]; isWhole: boolean }> {
     const replicas = new Set(this.#parts.replicas(id))
-    const nodes = this.#live(store => replicas.has(store))
-    const { answers, isSilent } = await this.#askAll(nodes, request, KNOWN_MS)
+    const nodes = this.#liveNodes(store => replicas.has(store))
+    const { answers, isSilent } = await this.#queryAll(nodes, request, REPLICA_TIMEOUT_MS)
     return { answers, isWhole: !isSilent && !this.#parts.mayLack(id) }
   }
 
   async statuses(): Promise<readonly StatusView[]> {
-    const nodes = this.#live(() => true).slice(0, STATUSES_MAX)
-    const { answers } = await this.#askAll(nodes, { method: 'status', own: true }, STATUS_MS)
+    const nodes = this.#liveNodes(() => true).slice(0, STATUSES_MAX)
+    const { answers } = await this.#queryAll(nodes, { method: 'status', own: true }, STATUS_TIMEOUT_MS)
     return answers.filter(isStatus).map(({ status }) => status)
   }
 
@@ -222,14 +232,20 @@ export class OtherNodes {
    * Exchanges the freeze state with all nodes. Departing nodes are included, because they may still have running
    * attempts.
    */
-  async freezes(state: FreezeState | undefined): Promise<FreezesElsewhere> {
+  async freezes(state: FreezeState | undefined): Promise<PeerFreezeStates> {
     const { clock, link, view, self } = this.#parts
     const nodes = new Set(view().stores.map(({ node }) => node))
-    const answers = new Map<string, CallAnswers['freeze-state']>()
+    const answers = new Map<string, CallResponses['freeze-state']>()
     const ask = async (node: string): Promise<void> => {
       try {
-        const json = await askLink(clock, node, link(node), { method: 'freeze-state', state }, FREEZE_MS)
-        answers.set(node, parseJson(json) as CallAnswers['freeze-state'])
+        const json = await callWithTimeout(
+          clock,
+          node,
+          link(node),
+          { method: 'freeze-state', state },
+          FREEZE_TIMEOUT_MS,
+        )
+        answers.set(node, parseJson(json) as CallResponses['freeze-state'])
       } catch (error) {
         if (!isCarillonError(error)) throw error
       }
@@ -239,21 +255,21 @@ export class OtherNodes {
   }
 
   /** Returns the other live nodes that pass the filter, sorted by ID. */
-  #live(isAsked: (store: string) => boolean): string[] {
+  #liveNodes(isAsked: (store: string) => boolean): string[] {
     const { view, self } = this.#parts
     const stores = view().stores.filter(each => each.state === 'live' && isAsked(each.store))
     return [...new Set(stores.map(({ node }) => node))].filter(node => node !== self).sort()
   }
 
   /** Returns the responses in node order. `isSilent` is true if any node was unreachable, overloaded or too slow. */
-  async #askAll(
+  async #queryAll(
     nodes: readonly string[],
     request: CallRequest,
     withinMs: number,
   ): Promise<{ answers: unknown[]; isSilent: boolean }> {
     const { clock, link } = this.#parts
     const ends = await Promise.allSettled(
-      nodes.map(node => askLink(clock, node, link(node), request, withinMs)),
+      nodes.map(node => callWithTimeout(clock, node, link(node), request, withinMs)),
     )
     const errors = ends.flatMap(end => (end.status === 'rejected' ? [end.reason] : []))
     return {

@@ -29,11 +29,11 @@ export interface CallPart {
   /** The positions of this part's tasks in the batch. */
   readonly indexes: readonly number[]
   /** The destination and the retry round (engine/requests/call-order.ts) while the part is in flight. */
-  at: { readonly node: string; readonly round: number; readonly forget: () => void } | undefined
+  inFlight: { readonly node: string; readonly round: number; readonly forget: () => void } | undefined
   /** The number of failed sends. */
   tries: number
   /** The last node that received the part but did not respond. That node may have executed it. */
-  unanswered: string | undefined
+  unresponsiveNode: string | undefined
   isSettled: boolean
   /**
    * `before` lists earlier pending changes to the same tasks. `followers` lists later parts that wait for this part.
@@ -51,11 +51,11 @@ export class ForwardedCall {
   items = 0
   bytes = 0
   /** When the call times out, in monotonic ms. */
-  until = Number.POSITIVE_INFINITY
+  deadline = Number.POSITIVE_INFINITY
   #results: Array<ScheduleResult | undefined> | undefined
   #copies = Number.POSITIVE_INFINITY
   /** The number of unsettled parts. */
-  left: number
+  pendingParts: number
 
   constructor(
     client: Client,
@@ -79,14 +79,14 @@ export class ForwardedCall {
       call: this,
       range,
       indexes,
-      at: undefined,
+      inFlight: undefined,
       tries: 0,
-      unanswered: undefined,
+      unresponsiveNode: undefined,
       isSettled: false,
       before: NONE,
       followers: [],
     }))
-    this.left = this.parts.length
+    this.pendingParts = this.parts.length
   }
 
   /** Whether the call modifies a task. Queries wait for earlier changes but never block later calls. */
@@ -108,7 +108,7 @@ export class ForwardedCall {
   /**
    * Whether the library generated the task's ID. If so, no other call can refer to the task before this call returns.
    */
-  isMinted(index: number): boolean {
+  hasGeneratedId(index: number): boolean {
     return this.request.method === 'schedule' && this.request.definitions[index]?.isGenerated === true
   }
 
@@ -123,14 +123,14 @@ export class ForwardedCall {
       for (const [i, index] of part.indexes.entries()) this.#results[index] = results[i]
     }
     const least = Number.isFinite(this.#copies) ? this.#copies : 0
-    if (this.left === 0) this.client.scheduled(this.number, this.#results ?? NONE, count, least)
+    if (this.pendingParts === 0) this.client.scheduled(this.number, this.#results ?? NONE, count, least)
   }
 
-  answered(part: CallPart, json: string): void {
+  resolvePart(part: CallPart, json: string): void {
     if (this.#settle(part)) this.client.answerText(this.number, json)
   }
 
-  refused(part: CallPart, error: CarillonError): void {
+  rejectPart(part: CallPart, error: CarillonError): void {
     if (this.request.method === 'schedule')
       this.scheduled(part, new Array<CarillonError>(part.indexes.length).fill(error), 0)
     else if (this.#settle(part)) this.client.refuse(this.number, error)
@@ -156,7 +156,7 @@ export class ForwardedCall {
   #settle(part: CallPart): boolean {
     if (part.isSettled) return false
     part.isSettled = true
-    this.left--
+    this.pendingParts--
     return true
   }
 }
@@ -164,8 +164,8 @@ export class ForwardedCall {
 const NONE: readonly never[] = Object.freeze([])
 
 /** Builds the error for a part that timed out. `why` explains why no node accepted the part, if that is known. */
-export function givenUp(
-  { call, unanswered }: CallPart,
+export function timeoutError(
+  { call, unresponsiveNode: unanswered }: CallPart,
   why: string | undefined,
   afterMs: number,
   rejection: string | undefined,
@@ -225,7 +225,7 @@ export class CallLimits {
     this.#earliestTimer = new EarliestTimer(clock, () => {
       const calls = this.#expired()
       if (calls.length > 0) expired(calls)
-      for (const { until } of this.#calls) return this.#earliestTimer.by(until)
+      for (const { deadline: until } of this.#calls) return this.#earliestTimer.fireBy(until)
     })
   }
 
@@ -241,9 +241,9 @@ export class CallLimits {
     this.#items += call.items
     this.#bytes += call.bytes
     if (call.hasNoDeadline) return undefined
-    call.until = this.#clock.monotonic() + callDeadlineMs
+    call.deadline = this.#clock.monotonic() + callDeadlineMs
     this.#calls.add(call)
-    this.#earliestTimer.by(call.until)
+    this.#earliestTimer.fireBy(call.deadline)
     return undefined
   }
 
@@ -263,7 +263,7 @@ export class CallLimits {
     const now = this.#clock.monotonic()
     const expired: ForwardedCall[] = []
     for (const call of this.#calls) {
-      if (call.until > now) break
+      if (call.deadline > now) break
       expired.push(call)
     }
     return expired
@@ -290,18 +290,18 @@ export class CallLimits {
 export class ClientCalls {
   readonly byNumber = new Map<number, ForwardedCall>()
   /** The latest unsettled change, by task ID. */
-  readonly #last = new Map<string, CallPart>()
+  readonly #lastChangeByTask = new Map<string, CallPart>()
 
   add(call: ForwardedCall): void {
     this.byNumber.set(call.number, call)
     for (const part of call.parts) {
       const before = new Set<CallPart>()
       for (const index of part.indexes) {
-        if (call.isMinted(index)) continue
+        if (call.hasGeneratedId(index)) continue
         const id = call.taskId(index)
-        const last = this.#last.get(id)
+        const last = this.#lastChangeByTask.get(id)
         if (last !== undefined && last !== part) before.add(last)
-        if (call.isChange) this.#last.set(id, part)
+        if (call.isChange) this.#lastChangeByTask.set(id, part)
       }
       part.before = [...before]
     }
@@ -310,19 +310,19 @@ export class ClientCalls {
   /** Stops tracking a settled part. */
   settled(part: CallPart): void {
     const { call } = part
-    if (call.left === 0 && this.byNumber.get(call.number) === call) this.byNumber.delete(call.number)
+    if (call.pendingParts === 0 && this.byNumber.get(call.number) === call) this.byNumber.delete(call.number)
     // Break the chain, which would otherwise keep all earlier calls about the task in memory.
     part.before = []
     // A response to an abandoned part can arrive after another late response has released the call.
-    if (this.#last.size === 0 || call.isReleased) return
+    if (this.#lastChangeByTask.size === 0 || call.isReleased) return
     for (const index of part.indexes) {
       const id = call.taskId(index)
-      if (this.#last.get(id) === part) this.#last.delete(id)
+      if (this.#lastChangeByTask.get(id) === part) this.#lastChangeByTask.delete(id)
     }
   }
 }
 
 /** Returns the first earlier change that prevents sending the part to this node in this round. */
-export function changeBefore({ before }: CallPart, node: string, round: number): CallPart | undefined {
-  return before.find(({ isSettled, at }) => !isSettled && (at?.node !== node || at.round !== round))
+export function findBlockingChange({ before }: CallPart, node: string, round: number): CallPart | undefined {
+  return before.find(({ isSettled, inFlight: at }) => !isSettled && (at?.node !== node || at.round !== round))
 }

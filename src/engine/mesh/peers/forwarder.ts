@@ -13,11 +13,11 @@
  * Pending calls are limited in total and per link. Further calls are rejected with TOO_MANY.
  */
 
-import { CarillonError, isCarillonError, isPassing } from '../../../errors.ts'
+import { CarillonError, isCarillonError, isTransientStoreError } from '../../../errors.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { TaskRequest } from '../../../model/wire/calls.ts'
 import type { Clock } from '../../../ports/clock.ts'
-import { isSentAgain, RefusalEpochs } from '../../requests/call-order.ts'
+import { isRetryableRejection, RejectedRounds } from '../../requests/call-order.ts'
 import type { Client, RequestRouter } from '../../requests/request-router.ts'
 import type { Responder } from '../../requests/results.ts'
 import type { Results } from '../../requests/schedule.ts'
@@ -27,17 +27,22 @@ import {
   type CallLimitsOptions,
   type CallPart,
   ClientCalls,
-  changeBefore,
   ForwardedCall,
-  givenUp,
+  findBlockingChange,
   type TaskBatch,
+  timeoutError,
 } from './forwarded-calls.ts'
 import type { LinkResponder, PeerLink } from './links.ts'
-import { type AgainOptions, type AskingParts, NamedOwners, WaitingCalls } from './owner-lookup.ts'
+import {
+  type OwnerLookupParts,
+  OwnerRedirects,
+  type RetryBackoffOptions,
+  WaitingCalls,
+} from './owner-lookup.ts'
 
-export interface ForwarderOptions extends CallLimitsOptions, AgainOptions {}
+export interface ForwarderOptions extends CallLimitsOptions, RetryBackoffOptions {}
 
-interface ForwarderParts extends AskingParts {
+interface ForwarderParts extends OwnerLookupParts {
   readonly clock: Clock
   readonly rangeOf: (id: string) => number
   readonly router: Pick<RequestRouter, 'scheduleHere' | 'callHere'>
@@ -46,32 +51,32 @@ interface ForwarderParts extends AskingParts {
   /** Describes the range's unreachable replicas for an error message, if there are any. */
   readonly away?: ((range: number) => string | undefined) | undefined
   /** Cancels a call that is waiting on this node. */
-  readonly forgetHere: (asker: Responder) => void
+  readonly forgetHere: (responder: Responder) => void
 }
 
 export class Forwarder {
   readonly #parts: ForwarderParts
   readonly #options: ForwarderOptions
   readonly #clients = new Map<Client, ClientCalls>()
-  readonly #owners: NamedOwners
+  readonly #owners: OwnerRedirects
   readonly #limits: CallLimits
   readonly #waiting: WaitingCalls
   /** Keeps locally executed calls in order after a rejection. */
-  readonly #refusalEpochs = new RefusalEpochs()
+  readonly #rejectedRounds = new RejectedRounds()
   /** The current retry round. A retryable rejection starts the next round. */
   #round = 0
   /** The queue of parts that no longer wait for an earlier change and need routing. */
-  readonly #next: CallPart[] = []
+  readonly #unblocked: CallPart[] = []
   /** The number of retries so far. */
-  repeated = 0
+  retryCount = 0
 
   constructor(parts: ForwarderParts, options: ForwarderOptions) {
     this.#parts = parts
     this.#options = options
-    this.#owners = new NamedOwners(parts)
-    this.#limits = new CallLimits(parts.clock, options, calls => this.#giveUp(calls))
+    this.#owners = new OwnerRedirects(parts)
+    this.#limits = new CallLimits(parts.clock, options, calls => this.#expire(calls))
     this.#waiting = new WaitingCalls(parts.clock, options, {
-      ask: (part, told) => this.#ask(part, told),
+      probe: (part, onResult) => this.#probeOwner(part, onResult),
       route: part => this.#route([part]),
     })
   }
@@ -84,18 +89,18 @@ export class Forwarder {
   }
 
   /** The pending calls, except those that may wait indefinitely. */
-  get asked(): readonly ForwardedCall[] {
+  get callsWithDeadline(): readonly ForwardedCall[] {
     return [...this.#clients.values()].flatMap(({ byNumber }) =>
       [...byNumber.values()].filter(({ hasNoDeadline }) => !hasNoDeadline),
     )
   }
 
   schedule(client: Client, number: number, definitions: readonly Definition[], mark: number): void {
-    this.#take(client, number, { method: 'schedule', definitions, mark })
+    this.#accept(client, number, { method: 'schedule', definitions, mark })
   }
 
   call(client: Client, number: number, request: TaskRequest): void {
-    this.#take(client, number, request)
+    this.#accept(client, number, request)
   }
 
   /** Cancels a client's wait for a result. */
@@ -129,7 +134,7 @@ export class Forwarder {
 
   // --- routing
 
-  #take(client: Client, number: number, request: TaskBatch | TaskRequest): void {
+  #accept(client: Client, number: number, request: TaskBatch | TaskRequest): void {
     const calls = this.#clients.get(client) ?? new ClientCalls()
     this.#clients.set(client, calls)
     const same = calls.byNumber.get(number)
@@ -146,9 +151,9 @@ export class Forwarder {
     const byNode = new Map<string, CallPart[]>()
     for (const part of parts) {
       if (part.isSettled) continue
-      const node = this.#waiting.has(part.range) ? undefined : this.#owners.nodeToAsk(part.range)
-      const before = node === undefined ? undefined : changeBefore(part, node, this.#round)
-      if (node === undefined || before !== undefined) this.#wait(part, before)
+      const node = this.#waiting.has(part.range) ? undefined : this.#owners.reachableOwner(part.range)
+      const before = node === undefined ? undefined : findBlockingChange(part, node, this.#round)
+      if (node === undefined || before !== undefined) this.#enqueue(part, before)
       else {
         const together = byNode.get(node)
         if (together === undefined) byNode.set(node, [part])
@@ -159,9 +164,9 @@ export class Forwarder {
   }
 
   /** Queues a part behind the change `before`, or else until a node accepts calls for its range. */
-  #wait(part: CallPart, before?: CallPart, why?: string): void {
+  #enqueue(part: CallPart, before?: CallPart, why?: string): void {
     const full = this.#limits.add(part.call)
-    if (full !== undefined) this.#refuse(part, full)
+    if (full !== undefined) this.#reject(part, full)
     else if (before !== undefined) before.followers.push(part)
     else this.#waiting.add(part, why)
   }
@@ -172,61 +177,61 @@ export class Forwarder {
     const { request } = call
     const peer = node === self ? undefined : (link(node) as PeerLink)
     if (peer !== undefined) {
-      const error = peer.isFull ? fullLink(node) : this.#limits.add(call)
+      const error = peer.isFull ? linkFullError(node) : this.#limits.add(call)
       // An accepted call may already have executed, and TOO_MANY would imply that it has not.
       if (error !== undefined && call.items > 0)
-        for (const part of parts) this.#wait(part, undefined, `: ${error.message}`)
-      else if (error !== undefined) for (const part of parts) this.#refuse(part, error)
+        for (const part of parts) this.#enqueue(part, undefined, `: ${error.message}`)
+      else if (error !== undefined) for (const part of parts) this.#reject(part, error)
       if (error !== undefined) return
     }
     const at = { node, round: this.#round, forget: (): void => undefined }
-    for (const part of parts) part.at = at
-    const asker = this.#responder(parts, at)
-    const round = this.#refusalEpochs.at(at.round)
+    for (const part of parts) part.inFlight = at
+    const responder = this.#responder(parts, at)
+    const round = this.#rejectedRounds.at(at.round)
     if (request.method === 'schedule') {
       const definitions: Definition[] = []
       for (const { indexes } of parts)
         for (let i = 0; i < indexes.length; i++)
           definitions.push(request.definitions[indexes[i] as number] as Definition)
-      if (peer === undefined) router.scheduleHere(definitions, request.mark, asker, round)
-      else peer.schedule(definitions, request.mark, asker, at.round)
+      if (peer === undefined) router.scheduleHere(definitions, request.mark, responder, round)
+      else peer.schedule(definitions, request.mark, responder, at.round)
     } else if (peer === undefined) {
-      at.forget = () => forgetHere(asker)
-      router.callHere(asker, 0, request, round)
+      at.forget = () => forgetHere(responder)
+      router.callHere(responder, 0, request, round)
     } else {
-      const number = peer.call(request, asker, at.round)
+      const number = peer.call(request, responder, at.round)
       at.forget = () => peer.forget(number)
     }
-    for (const part of parts) this.#proceed(part)
+    for (const part of parts) this.#routeFollowers(part)
   }
 
   /** Routes the parts that waited for this part, which is now in flight or settled. */
-  #proceed({ followers }: CallPart): void {
+  #routeFollowers({ followers }: CallPart): void {
     if (followers.length === 0) return
-    const isOutermost = this.#next.length === 0
-    for (const part of followers.splice(0)) this.#next.push(part)
+    const isOutermost = this.#unblocked.length === 0
+    for (const part of followers.splice(0)) this.#unblocked.push(part)
     // Only the outermost call drains the queue, because a long chain of followers would overflow the stack.
     if (!isOutermost) return
-    for (const part of this.#next) this.#route([part])
-    this.#next.length = 0
+    for (const part of this.#unblocked) this.#route([part])
+    this.#unblocked.length = 0
   }
 
   /**
    * Probes the range's owner by reading a task. Any response other than a retryable rejection means that the owner
    * accepts calls.
    */
-  #ask({ call, range, indexes }: CallPart, told: (why: string | undefined) => void): void {
-    const node = this.#owners.nodeToAsk(range)
-    if (node === this.#parts.self) return told(undefined)
+  #probeOwner({ call, range, indexes }: CallPart, onResult: (why: string | undefined) => void): void {
+    const node = this.#owners.reachableOwner(range)
+    if (node === this.#parts.self) return onResult(undefined)
     const link = node === undefined ? undefined : this.#parts.link(node)
     if (link === undefined || link.isFull) return
     const refused = (error: CarillonError): void => {
-      const isRefused = isSentAgain(error)
-      if (isRefused) this.#owners.refused(range, link.node, error.owner)
-      told(isRefused ? saidBy(link.node, error) : undefined)
+      const isRefused = isRetryableRejection(error)
+      if (isRefused) this.#owners.recordRejection(range, link.node, error.owner)
+      onResult(isRefused ? lastResponseText(link.node, error) : undefined)
     }
-    const asker = { answered: () => told(undefined), refused, lost: () => undefined }
-    link.call({ method: 'task', id: call.taskId(indexes[0] as number) }, asker, this.#round)
+    const responder = { answered: () => onResult(undefined), refused, lost: () => undefined }
+    link.call({ method: 'task', id: call.taskId(indexes[0] as number) }, responder, this.#round)
   }
 
   // --- responses
@@ -236,101 +241,102 @@ export class Forwarder {
     { node, round }: { node: string; round: number },
   ): Required<LinkResponder> & Responder {
     const [first] = parts as [CallPart]
-    const heard = (error: unknown): void => {
-      if (isSentAgain(error)) this.#round = Math.max(this.#round, round + 1)
+    const advanceRound = (error: unknown): void => {
+      if (isRetryableRejection(error)) this.#round = Math.max(this.#round, round + 1)
     }
     const answered = (json: string): void => {
-      first.call.answered(first, json)
-      this.#settled(first)
+      first.call.resolvePart(first, json)
+      this.#onSettled(first)
     }
     const refused = (error: CarillonError): void => {
-      heard(error)
+      advanceRound(error)
       // The run's result has not reached a write quorum. Retry to learn the final result.
       const isOpen = first.call.hasNoDeadline && error.code === 'NOT_DURABLE'
-      if (isOpen || isSentAgain(error) || isUnsure(first, error)) this.#again(new Map([[first, error]]), node)
-      else this.#refuse(first, error)
+      if (isOpen || isRetryableRejection(error) || isOutcomeUnknown(first, error))
+        this.#retry(new Map([[first, error]]), node)
+      else this.#reject(first, error)
     }
     return {
       scheduled: (results, copies) => {
         const isPlain = results.every(result => result === undefined)
-        if (!isPlain) for (const result of results) heard(result)
-        this.#scheduled(parts, node, isPlain ? [] : results, copies)
+        if (!isPlain) for (const result of results) advanceRound(result)
+        this.#onScheduled(parts, node, isPlain ? [] : results, copies)
       },
       answered,
       answer: (_, answer) => answered(JSON.stringify(answer)),
       refused,
       refuse: (_, error) =>
         refused(isCarillonError(error) ? error : new CarillonError('ENGINE_STOPPED', String(error))),
-      lost: () => this.#again(new Map(parts.map(part => [part, undefined])), node),
+      lost: () => this.#retry(new Map(parts.map(part => [part, undefined])), node),
     }
   }
 
-  #scheduled(parts: readonly CallPart[], node: string, results: Results, copies: number): void {
+  #onScheduled(parts: readonly CallPart[], node: string, results: Results, copies: number): void {
     const refused = new Map<CallPart, CarillonError>()
     const answered: Array<readonly [CallPart, Results]> = []
     let from = 0
     for (const part of parts) {
       const own = results.slice(from, from + part.indexes.length)
       from += part.indexes.length
-      const refusal = own.find(result => isSentAgain(result) || isUnsure(part, result))
-      if (refusal instanceof CarillonError) refused.set(part, refusal)
+      const rejection = own.find(result => isRetryableRejection(result) || isOutcomeUnknown(part, result))
+      if (rejection instanceof CarillonError) refused.set(part, rejection)
       else answered.push([part, own])
     }
-    this.#again(refused, node)
+    this.#retry(refused, node)
     for (const [part, own] of answered) {
       part.call.scheduled(part, own, copies)
-      this.#settled(part)
+      this.#onSettled(part)
     }
     const { call } = parts[0] as CallPart
-    if (call.left === 0) call.release()
+    if (call.pendingParts === 0) call.release()
   }
 
   /**
    * Retries parts that were rejected, or lost if the error is undefined. A redirect to another owner is followed
    * immediately.
    */
-  #again(parts: ReadonlyMap<CallPart, CarillonError | undefined>, node: string): void {
-    const named: CallPart[] = []
+  #retry(parts: ReadonlyMap<CallPart, CarillonError | undefined>, node: string): void {
+    const redirected: CallPart[] = []
     for (const [part, error] of parts) {
       if (part.isSettled) continue
-      this.repeated++
-      part.at = undefined
-      if (error === undefined || isUndecided(error)) part.unanswered = node
-      const isNamed = this.#owners.refused(part.range, node, error?.owner)
+      this.retryCount++
+      part.inFlight = undefined
+      if (error === undefined || isUndecided(error)) part.unresponsiveNode = node
+      const isRedirected = this.#owners.recordRejection(part.range, node, error?.owner)
       // Follow only the first redirect immediately, because two nodes may redirect to each other.
-      if (isNamed && part.tries === 0) named.push(part)
-      else this.#wait(part, undefined, error && saidBy(node, error))
+      if (isRedirected && part.tries === 0) redirected.push(part)
+      else this.#enqueue(part, undefined, error && lastResponseText(node, error))
       part.tries++
     }
-    this.#route(named)
+    this.#route(redirected)
   }
 
   // --- completion
 
-  #refuse(part: CallPart, error: CarillonError): void {
-    part.call.refused(part, error)
-    this.#settled(part)
+  #reject(part: CallPart, error: CarillonError): void {
+    part.call.rejectPart(part, error)
+    this.#onSettled(part)
   }
 
-  #giveUp(calls: readonly ForwardedCall[]): void {
+  #expire(calls: readonly ForwardedCall[]): void {
     const { callDeadlineMs } = this.#options
     for (const call of calls) {
       // Share one error among parts with the same reason, because a batch can have thousands of parts.
       const errors = new Map<string | undefined, CarillonError>()
       for (const part of call.parts) {
         if (part.isSettled) continue
-        part.unanswered = part.at?.node ?? part.unanswered
-        const why = this.#notLinked(part.range) ?? this.#waiting.why(part.range)
-        const reason = part.unanswered ?? why
-        const error = errors.get(reason) ?? givenUp(part, why, callDeadlineMs, this.#parts.rejection())
+        part.unresponsiveNode = part.inFlight?.node ?? part.unresponsiveNode
+        const why = this.#describeMissingLink(part.range) ?? this.#waiting.why(part.range)
+        const reason = part.unresponsiveNode ?? why
+        const error = errors.get(reason) ?? timeoutError(part, why, callDeadlineMs, this.#parts.rejection())
         errors.set(reason, error)
-        call.refused(part, error)
+        call.rejectPart(part, error)
       }
     }
     this.#end(calls)
   }
 
-  #notLinked(range: number): string | undefined {
+  #describeMissingLink(range: number): string | undefined {
     const { self, nodeFor, link, away } = this.#parts
     const node = nodeFor(range)
     if (node === undefined) {
@@ -349,32 +355,32 @@ export class Forwarder {
     for (const call of calls) call.drop()
     for (const { parts, hasNoDeadline } of calls) {
       for (const part of parts) {
-        if (hasNoDeadline) part.at?.forget()
-        this.#settled(part)
+        if (hasNoDeadline) part.inFlight?.forget()
+        this.#onSettled(part)
       }
     }
   }
 
-  #settled(part: CallPart): void {
+  #onSettled(part: CallPart): void {
     const { call } = part
-    part.at = undefined
+    part.inFlight = undefined
     this.#waiting.remove(part)
     this.#clients.get(call.client)?.settled(part)
-    if (call.left === 0) this.#limits.remove(call)
-    this.#proceed(part)
+    if (call.pendingParts === 0) this.#limits.remove(call)
+    this.#routeFollowers(part)
   }
 }
 
 /** Whether a transient rejection leaves the outcome unknown, because an earlier unanswered try may have succeeded. */
-function isUnsure({ unanswered, call }: CallPart, refusal: unknown): boolean {
-  return unanswered !== undefined && call.isChange && isPassing(refusal)
+function isOutcomeUnknown({ unresponsiveNode: unanswered, call }: CallPart, rejection: unknown): boolean {
+  return unanswered !== undefined && call.isChange && isTransientStoreError(rejection)
 }
 
-function saidBy(node: string, error: CarillonError): string {
+function lastResponseText(node: string, error: CarillonError): string {
   return `. The last response came from node ${node}: ${error.message}`
 }
 
-function fullLink(node: string): CarillonError {
+function linkFullError(node: string): CarillonError {
   return new CarillonError(
     'TOO_MANY',
     `Too many calls are in flight to node ${node}, which is responsible for the task. Await earlier calls first.`,

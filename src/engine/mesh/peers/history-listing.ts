@@ -6,18 +6,18 @@
 import { CarillonError } from '../../../errors.ts'
 import { CorruptBytes, fromBase64 } from '../../../lib/bytes.ts'
 import type { RunCount, RunView } from '../../../model/task/views.ts'
-import type { CallAnswers } from '../../../model/wire/calls.ts'
+import type { CallResponses } from '../../../model/wire/calls.ts'
 import type { CopiedRuns, RunFilter } from '../../../model/wire/history.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
-import { cursorPlace, cursorText, newestFirst, placeOfView } from '../../requests/history.ts'
+import { cursorText, newestFirst, parseHistoryCursor, sortKeyOfRun } from '../../requests/history.ts'
 import type { HistoryBackup } from '../../requests/history-backup.ts'
-import { copiedFrom } from '../../store/history/past-copies.ts'
-import type { AllRanges, RangesQuestion } from './fan-out.ts'
+import { decodeHistoryPage } from '../../store/history/past-copies.ts'
+import type { RangeFanOut, RangesQuery } from './fan-out.ts'
 
-type Page = CallAnswers['history']
+type Page = CallResponses['history']
 
 export interface HistoryListingParts {
-  readonly all: AllRanges
+  readonly all: RangeFanOut
   readonly rangeOf: (id: string) => number
   readonly view: () => MemberView
   readonly backup: Pick<HistoryBackup, 'page' | 'restore'>
@@ -44,34 +44,34 @@ export class HistoryListing {
   async page(filter: RunFilter, after: string | undefined, limit: number): Promise<Page> {
     const { all, here, rangeOf } = this.#parts
     const max = Math.min(Math.max(1, limit), LIMIT_MAX)
-    if (after !== undefined) cursorPlace(after)
-    const question: RangesQuestion<Page> = {
+    if (after !== undefined) parseHistoryCursor(after)
+    const query: RangesQuery<Page> = {
       request: ranges => ({ method: 'history', filter, after, limit: max, ranges }),
       here: ranges => here.page(filter, after, max, ranges),
-      read: pageFrom,
+      read: parsePage,
     }
-    return joinedPage(await all.ask(question), max, rangeOf)
+    return mergePages(await all.query(query), max, rangeOf)
   }
 
   async counts(filter: RunFilter): Promise<readonly RunCount[]> {
     const { all, here } = this.#parts
-    const question: RangesQuestion<readonly RunCount[]> = {
+    const query: RangesQuery<readonly RunCount[]> = {
       request: ranges => ({ method: 'run-counts', filter, ranges }),
       here: ranges => here.counts(filter, ranges),
-      read: countsFrom,
+      read: parseCounts,
     }
-    return joinedCounts((await all.ask(question)).flat())
+    return mergeCounts((await all.query(query)).flat())
   }
 
   async copy(after: string | undefined): Promise<CopiedRuns> {
     const { all, backup } = this.#parts
-    if (after !== undefined) cursorPlace(after)
-    const pages = await all.ask<CopiedRuns>({
+    if (after !== undefined) parseHistoryCursor(after)
+    const pages = await all.query<CopiedRuns>({
       request: ranges => ({ method: 'copy-history', after, ranges }),
       here: ranges => backup.page(after, ranges),
-      read: answer => copiedFrom(answer) && (answer as CopiedRuns),
+      read: answer => decodeHistoryPage(answer) && (answer as CopiedRuns),
     })
-    const bound = boundOf(pages)
+    const bound = completeUpTo(pages)
     return {
       runs: pages
         .flatMap(({ runs }) => runs)
@@ -95,7 +95,7 @@ export class HistoryListing {
         'CONFLICT',
         `Cannot restore the run history while node ${away.node} is unreachable. Restart that node or remove it with \`carillon forget\`, then restore again.`,
       )
-    await all.tell({
+    await all.broadcast({
       request: ranges => ({ method: 'restore-history', copy, ranges }),
       here: ranges => backup.restore(copy, ranges),
     })
@@ -104,16 +104,16 @@ export class HistoryListing {
 }
 
 /** Returns the position up to which all pages are complete, or undefined if no page has a continuation. */
-function boundOf(pages: ReadonlyArray<Pick<Page, 'after'>>): Uint8Array | undefined {
-  const ends = pages.flatMap(({ after }) => (after === null ? [] : [cursorPlace(after)]))
+function completeUpTo(pages: ReadonlyArray<Pick<Page, 'after'>>): Uint8Array | undefined {
+  const ends = pages.flatMap(({ after }) => (after === null ? [] : [parseHistoryCursor(after)]))
   return ends.sort(Buffer.compare)[0]
 }
 
 /** Merges pages from disjoint sets of ranges. */
-function joinedPage(pages: readonly Page[], limit: number, rangeOf: (id: string) => number): Page {
-  const bound = boundOf(pages)
+function mergePages(pages: readonly Page[], limit: number, rangeOf: (id: string) => number): Page {
+  const bound = completeUpTo(pages)
   const found = pages
-    .flatMap(({ runs }) => runs.map(run => ({ run, place: placeOfView(run, rangeOf) })))
+    .flatMap(({ runs }) => runs.map(run => ({ run, place: sortKeyOfRun(run, rangeOf) })))
     .filter(({ place }) => bound === undefined || Buffer.compare(place, bound) <= 0)
     .sort((a, b) => Buffer.compare(a.place, b.place))
   const runs = found.slice(0, limit)
@@ -121,7 +121,7 @@ function joinedPage(pages: readonly Page[], limit: number, rangeOf: (id: string)
   return { runs: runs.map(({ run }) => run), after: last === undefined ? null : cursorText(last) }
 }
 
-function joinedCounts(counts: readonly RunCount[]): RunCount[] {
+function mergeCounts(counts: readonly RunCount[]): RunCount[] {
   const joined = new Map<string, RunCount>()
   for (const each of counts) {
     const key = `${each.hour} ${each.name}`
@@ -143,7 +143,7 @@ function sumOf(a: RunCount, b: RunCount): RunCount {
   }
 }
 
-function pageFrom(answer: unknown): Page {
+function parsePage(answer: unknown): Page {
   const { runs, after } = (answer ?? {}) as Partial<Page>
   if (!Array.isArray(runs) || !runs.every(isRun) || (after !== null && typeof after !== 'string'))
     throw new CorruptBytes('a page of runs that can not be read')
@@ -158,7 +158,7 @@ function isRun(run: Partial<RunView> | null): boolean {
 
 const STATES = ['hour', 'completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown'] as const
 
-function countsFrom(answer: unknown): readonly RunCount[] {
+function parseCounts(answer: unknown): readonly RunCount[] {
   const { counts } = (answer ?? {}) as { readonly counts?: unknown }
   const isCount = (count: Partial<RunCount> | null): boolean =>
     typeof count?.name === 'string' && STATES.every(state => Number.isSafeInteger(count[state]))

@@ -8,20 +8,20 @@
 
 import { isCarillonError } from '../../../errors.ts'
 import { CorruptBytes, toBase64 } from '../../../lib/bytes.ts'
-import { type CallRequest, rangesText } from '../../../model/wire/calls.ts'
+import { type CallRequest, encodeRangeSet } from '../../../model/wire/calls.ts'
 import { parseJson } from '../../../model/wire/frame.ts'
-import type { CopiedRuns, NotesText } from '../../../model/wire/history.ts'
+import type { CopiedRuns, EncodedNotes } from '../../../model/wire/history.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
-import type { PastCopies } from '../../store/history/past-copies.ts'
-import type { FreshOfRange, PastRuns, WrittenNotes } from '../../store/history/past-runs.ts'
-import { askLink, type PeerLink } from './links.ts'
+import type { HistoryTransfer } from '../../store/history/past-copies.ts'
+import type { RunHistoryStore, UnflushedRangeRun, WrittenNotes } from '../../store/history/past-runs.ts'
+import { callWithTimeout, type PeerLink } from './links.ts'
 
-interface HistoryExchangeParts {
+interface HistorySyncParts {
   readonly clock: Clock
   readonly self: string
-  readonly past: PastRuns
-  readonly copies: PastCopies
+  readonly past: RunHistoryStore
+  readonly copies: HistoryTransfer
   /** Returns the range's replica nodes, owner first. */
   readonly replicas: (range: number) => readonly string[]
   readonly link: (node: string) => PeerLink | undefined
@@ -35,43 +35,43 @@ interface HistoryExchangeParts {
 const MESSAGE_CHARS = 1024 * 1024
 /** The maximum size of the notes queued for one node. */
 const WAITING_CHARS = 8 * 1024 * 1024
-const ANSWER_MS = 5000
-const AGAIN_MS = 5000
+const RESPONSE_TIMEOUT_MS = 5000
+const RETRY_MS = 5000
 /** Ranges that are copied within this window have their history fetched together. */
-const GATHER_MS = 1000
+const BATCH_WINDOW_MS = 1000
 
 /** A run or its notes, queued for delivery to a node. */
-interface Waiting {
+interface QueuedEntry {
   readonly range: number
   readonly chars: number
-  readonly note?: NotesText
+  readonly note?: EncodedNotes
   readonly run?: CopiedRuns['runs'][number]
 }
 
 export class HistorySync {
-  readonly #parts: HistoryExchangeParts
+  readonly #parts: HistorySyncParts
   /** The send queue of each node. */
-  readonly #waiting = new Map<string, Waiting[]>()
+  readonly #waiting = new Map<string, QueuedEntry[]>()
   readonly #sending = new Set<string>()
   #sendTimer: Timer | undefined
   #copyTimer: Timer | undefined
   #isCopying = false
   /** For each copied range, the nodes whose history has been fetched. */
-  readonly #givers = new Map<number, Set<string>>()
+  readonly #fetchedFrom = new Map<number, Set<string>>()
   /**
    * For each member that was `gone` during a fetch, the skipped ranges and the start of each range's missing period.
    */
   readonly #skipped = new Map<string, Map<number, number>>()
   #isStopped = false
 
-  constructor(parts: HistoryExchangeParts) {
+  constructor(parts: HistorySyncParts) {
     this.#parts = parts
-    parts.past.noted = (notes, runs) => this.#noted(notes, runs)
-    parts.copies.changed = range => {
-      this.#givers.delete(range)
-      this.#copyIn(GATHER_MS)
+    parts.past.onNotesWritten = (notes, runs) => this.#replicateNotes(notes, runs)
+    parts.copies.onMissing = range => {
+      this.#fetchedFrom.delete(range)
+      this.#scheduleFetch(BATCH_WINDOW_MS)
     }
-    if (parts.copies.lacking.size > 0) this.#copyIn(GATHER_MS)
+    if (parts.copies.missingSince.size > 0) this.#scheduleFetch(BATCH_WINDOW_MS)
   }
 
   stop(): void {
@@ -82,7 +82,7 @@ export class HistorySync {
 
   // --- notes
 
-  #noted(notes: readonly WrittenNotes[], runs: readonly FreshOfRange[]): void {
+  #replicateNotes(notes: readonly WrittenNotes[], runs: readonly UnflushedRangeRun[]): void {
     for (const { range, key, value } of notes) {
       const note = { range, key: toBase64(key), value: toBase64(value) }
       this.#add({ range, chars: note.value.length, note })
@@ -95,7 +95,7 @@ export class HistorySync {
     this.#parts.requestTurnEnd()
   }
 
-  #add(each: Waiting): void {
+  #add(each: QueuedEntry): void {
     const { self, replicas } = this.#parts
     for (const node of replicas(each.range)) {
       if (node === self) continue
@@ -111,11 +111,11 @@ export class HistorySync {
     const to = link(node)
     if (this.#isStopped || this.#sending.has(node)) return
     if (to === undefined || to.isFull) return this.#sendLater(node)
-    const first = firstOf(waiting, MESSAGE_CHARS)
+    const first = nextBatch(waiting, MESSAGE_CHARS)
     const notes = first.flatMap(({ note }) => note ?? [])
     const runs = first.flatMap(({ run }) => (run === undefined ? [] : [run]))
     this.#sending.add(node)
-    askLink(clock, node, to, { method: 'run-notes', notes, runs }, ANSWER_MS).then(
+    callWithTimeout(clock, node, to, { method: 'run-notes', notes, runs }, RESPONSE_TIMEOUT_MS).then(
       () => {
         this.#sending.delete(node)
         waiting.splice(0, first.length)
@@ -135,7 +135,7 @@ export class HistorySync {
     let chars = waiting.reduce((sum, each) => sum + each.chars, 0)
     while (chars > WAITING_CHARS) chars -= waiting.shift()?.chars ?? chars
     if (this.#isStopped) return
-    this.#sendTimer ??= this.#parts.clock.setTimer(AGAIN_MS, () => {
+    this.#sendTimer ??= this.#parts.clock.setTimer(RETRY_MS, () => {
       this.#sendTimer = undefined
       for (const [node] of this.#waiting) this.#retry(node)
       this.#parts.requestTurnEnd()
@@ -168,13 +168,13 @@ export class HistorySync {
   #skip(store: string, ranges: readonly number[]): void {
     const skipped = this.#skipped.get(store) ?? new Map<number, number>()
     for (const range of ranges) {
-      const since = this.#parts.copies.lacking.get(range) ?? 0
+      const since = this.#parts.copies.missingSince.get(range) ?? 0
       skipped.set(range, Math.min(since, skipped.get(range) ?? since))
     }
     this.#skipped.set(store, skipped)
   }
 
-  #copyIn(ms: number): void {
+  #scheduleFetch(ms: number): void {
     if (this.#isStopped) return
     this.#copyTimer ??= this.#parts.clock.setTimer(ms, () => {
       this.#copyTimer = undefined
@@ -184,7 +184,7 @@ export class HistorySync {
         .catch(this.#parts.failed)
         .finally(() => {
           this.#isCopying = false
-          if (this.#parts.copies.lacking.size > 0) this.#copyIn(AGAIN_MS)
+          if (this.#parts.copies.missingSince.size > 0) this.#scheduleFetch(RETRY_MS)
         })
     })
   }
@@ -196,46 +196,48 @@ export class HistorySync {
    */
   async #copyAll(): Promise<void> {
     const { self, links, view, copies } = this.#parts
-    for (const range of this.#givers.keys()) if (!copies.lacking.has(range)) this.#givers.delete(range)
+    for (const range of this.#fetchedFrom.keys())
+      if (!copies.missingSince.has(range)) this.#fetchedFrom.delete(range)
     for (const { node } of [...links()]) {
-      const ranges = new Map([...copies.lacking].filter(([range]) => !this.#hasGiven(node, range)))
+      const ranges = new Map([...copies.missingSince].filter(([range]) => !this.#wasFetchedFrom(node, range)))
       if (node === self || ranges.size === 0) continue
-      const givers = [...ranges.keys()].map(range => this.#giversOf(range))
-      if (await this.#copyFrom(node, ranges)) for (const each of givers) each.add(node)
+      const sources = [...ranges.keys()].map(range => this.#sourcesOf(range))
+      if (await this.#copyFrom(node, ranges)) for (const each of sources) each.add(node)
     }
     const others = view().stores.filter(({ node, state }) => node !== self && state !== 'gone')
-    const isFetched = (range: number): boolean => others.every(({ node }) => this.#hasGiven(node, range))
-    const fetched = [...copies.lacking.keys()].filter(isFetched)
+    const isFetched = (range: number): boolean =>
+      others.every(({ node }) => this.#wasFetchedFrom(node, range))
+    const fetched = [...copies.missingSince.keys()].filter(isFetched)
     if (this.#isStopped || fetched.length === 0) return
-    for (const range of fetched) this.#givers.delete(range)
+    for (const range of fetched) this.#fetchedFrom.delete(range)
     for (const { store, state } of view().stores) if (state === 'gone') this.#skip(store, fetched)
-    copies.fetched(fetched)
+    copies.markFetched(fetched)
   }
 
-  #hasGiven(node: string, range: number): boolean {
-    return this.#givers.get(range)?.has(node) === true
+  #wasFetchedFrom(node: string, range: number): boolean {
+    return this.#fetchedFrom.get(range)?.has(node) === true
   }
 
-  #giversOf(range: number): Set<string> {
-    const known = this.#givers.get(range) ?? new Set<string>()
-    this.#givers.set(range, known)
+  #sourcesOf(range: number): Set<string> {
+    const known = this.#fetchedFrom.get(range) ?? new Set<string>()
+    this.#fetchedFrom.set(range, known)
     return known
   }
 
   /** Returns false if the fetch failed and must be retried. */
   async #copyFrom(node: string, ranges: ReadonlyMap<number, number>): Promise<boolean> {
     const { clock, link, copies, requestTurnEnd } = this.#parts
-    const text = rangesText(ranges.keys())
+    const text = encodeRangeSet(ranges.keys())
     const since = Math.min(...ranges.values())
     let after: string | null | undefined
     while (after !== null && !this.#isStopped) {
       const to = link(node)
       if (to === undefined) return false
       const request: CallRequest = { method: 'past-runs', ranges: text, since, after }
-      const asked = askLink(clock, node, to, request, 2 * ANSWER_MS)
+      const response = callWithTimeout(clock, node, to, request, 2 * RESPONSE_TIMEOUT_MS)
       requestTurnEnd()
       try {
-        after = await copies.adopt(parseJson(await asked))
+        after = await copies.adopt(parseJson(await response))
       } catch (error) {
         if (isCarillonError(error) || error instanceof CorruptBytes) return false
         throw error
@@ -245,7 +247,7 @@ export class HistorySync {
   }
 }
 
-function firstOf(waiting: readonly Waiting[], charsMax: number): Waiting[] {
+function nextBatch(waiting: readonly QueuedEntry[], charsMax: number): QueuedEntry[] {
   let chars = 0
   const end = waiting.findIndex(each => {
     chars += each.chars

@@ -4,9 +4,9 @@ import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { hexOf } from '../../../lib/bytes.ts'
 import { CALLER_BYTES } from '../../../model/task/definition.ts'
 import type {
-  CallAnswers,
   CallFields,
   CallRequest,
+  CallResponses,
   ChangeRequest,
   MethodOf,
   TaskRequest,
@@ -21,7 +21,7 @@ interface InternalCallsPorts {
   readonly now: () => number
 }
 
-interface Asked {
+interface PendingCall {
   readonly resolve: (answer: never) => void
   readonly reject: (error: unknown) => void
 }
@@ -29,7 +29,7 @@ interface Asked {
 export class InternalCalls implements Client, Responder {
   readonly #ports: InternalCallsPorts
   readonly #router: RequestRouter
-  readonly #asked = new Map<number, Asked>()
+  readonly #pending = new Map<number, PendingCall>()
   /** The caller ID. It is generated lazily, so a node that makes no changes consumes no random bytes. */
   #caller: string | undefined
   #call = 0
@@ -39,18 +39,18 @@ export class InternalCalls implements Client, Responder {
     this.#router = router
   }
 
-  ask<M extends TaskRequest['method']>(request: CallRequest<M> & TaskRequest): Promise<CallAnswers[M]> {
+  ask<M extends TaskRequest['method']>(request: CallRequest<M> & TaskRequest): Promise<CallResponses[M]> {
     const call = ++this.#call
-    return new Promise<CallAnswers[M]>((resolve, reject) => {
-      this.#asked.set(call, { resolve, reject })
-      this.#router.ownCall(this, call, request)
+    return new Promise<CallResponses[M]>((resolve, reject) => {
+      this.#pending.set(call, { resolve, reject })
+      this.#router.internalCall(this, call, request)
     })
   }
 
   /** Sends a change with a request ID, so that retries are deduplicated. */
   change<M extends MethodOf<'change'>>(
     request: CallFields<M> & { readonly method: M },
-  ): Promise<CallAnswers[M]> {
+  ): Promise<CallResponses[M]> {
     this.#caller ??= hexOf(this.#ports.random.bytes(CALLER_BYTES))
     const stamp: ChangeRequest = { caller: this.#caller, n: this.#call, madeAt: this.#ports.now() }
     return this.ask<M>({ ...stamp, ...request } as never)
@@ -72,9 +72,9 @@ export class InternalCalls implements Client, Responder {
 
   scheduled(): void {}
 
-  #take(call: number): Asked | undefined {
-    const asked = this.#asked.get(call)
-    this.#asked.delete(call)
-    return asked
+  #take(call: number): PendingCall | undefined {
+    const pending = this.#pending.get(call)
+    this.#pending.delete(call)
+    return pending
   }
 }

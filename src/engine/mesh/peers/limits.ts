@@ -54,7 +54,7 @@ export function limitsMesh({ clock, self, view, rangeOf, nodeFor, link }: Limits
       seen = { view: id, nodes: [...nodes.values()] }
       return seen.nodes
     },
-    say: (node, request, done) => {
+    send: (node, request, done) => {
       const peer = link(node)
       if (peer === undefined || peer.isFull) return done(undefined)
       peer.call(request, {

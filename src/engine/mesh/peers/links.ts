@@ -47,7 +47,7 @@ interface LinkHost {
 }
 
 interface Pending {
-  readonly asker: LinkResponder
+  readonly responder: LinkResponder
   /** The number of tasks in a batch, or 0 for any other call. */
   readonly count: number
   readonly bytes: number
@@ -84,7 +84,7 @@ export class PeerLink {
   }
 
   start(): void {
-    this.#channel.start({ frame: bytes => this.#frame(bytes), closed: () => this.#closed() })
+    this.#channel.start({ frame: bytes => this.#onFrame(bytes), closed: () => this.#onClosed() })
     this.#worker?.opened()
     this.#host.requestTurnEnd()
   }
@@ -105,9 +105,9 @@ export class PeerLink {
   /**
    * Forwards one caller's definitions and deduplication mark unchanged. See engine/requests/call-order.ts for `round`.
    */
-  schedule(definitions: readonly Definition[], mark: number, asker: LinkResponder, round = 0): void {
+  schedule(definitions: readonly Definition[], mark: number, responder: LinkResponder, round = 0): void {
     const out = this.#out
-    this.#inRound(round)
+    this.#writeRound(round)
     const from = out.position
     const call = this.#nextCall++
     out.u8(MESSAGE.schedule)
@@ -119,16 +119,16 @@ export class PeerLink {
       out.slice(source, start, end)
     }
     const bytes = out.position - from
-    this.#pending.set(call, { asker, count: definitions.length, bytes })
+    this.#pending.set(call, { responder, count: definitions.length, bytes })
     this.#pendingBytes += bytes
-    this.#gathered()
+    this.#afterWrite()
   }
 
   /** Sends a call and returns its number. `round` matters only for calls about a task. */
-  call(request: CallRequest, asker: LinkResponder, round = this.#round): number {
-    this.#inRound(round)
+  call(request: CallRequest, responder: LinkResponder, round = this.#round): number {
+    this.#writeRound(round)
     const call = this.#nextCall++
-    this.#pending.set(call, { asker, count: 0, bytes: 0 })
+    this.#pending.set(call, { responder, count: 0, bytes: 0 })
     this.#write(call, request)
     return call
   }
@@ -149,10 +149,10 @@ export class PeerLink {
   close(): void {
     if (!this.#isOpen) return
     this.#channel.close()
-    this.#closed()
+    this.#onClosed()
   }
 
-  #inRound(round: number | undefined): void {
+  #writeRound(round: number | undefined): void {
     if (round === undefined || round === this.#round) return
     this.#round = round
     this.#out.u8(MESSAGE.round)
@@ -163,10 +163,10 @@ export class PeerLink {
     this.#out.u8(MESSAGE.call)
     this.#out.varuint(call)
     this.#out.utf8(encodeCall(request))
-    this.#gathered()
+    this.#afterWrite()
   }
 
-  #gathered(): void {
+  #afterWrite(): void {
     if (this.#out.position >= FRAME_BYTES) this.#send()
     this.#host.requestTurnEnd()
   }
@@ -185,11 +185,11 @@ export class PeerLink {
     return pending
   }
 
-  #frame(bytes: Uint8Array): void {
+  #onFrame(bytes: Uint8Array): void {
     if (!this.#isOpen) return
     try {
       const reader = new ByteReader(bytes)
-      while (reader.remaining > 0 && this.#isOpen) this.#message(reader.u8(), reader)
+      while (reader.remaining > 0 && this.#isOpen) this.#readMessage(reader.u8(), reader)
     } catch (error) {
       if (!(error instanceof CorruptBytes)) return this.#host.failed(error)
       // The rest of the stream cannot be trusted after a malformed message.
@@ -198,16 +198,16 @@ export class PeerLink {
     this.#host.requestTurnEnd()
   }
 
-  #message(type: number, reader: ByteReader): void {
-    if (type === MESSAGE.scheduled) this.#scheduled(reader)
-    else if (type === MESSAGE.answer) this.#answer(reader)
+  #readMessage(type: number, reader: ByteReader): void {
+    if (type === MESSAGE.scheduled) this.#readBatchResponse(reader)
+    else if (type === MESSAGE.answer) this.#readResponse(reader)
     // Skip the peer's events, which are meant for its own clients.
     else if (type === MESSAGE.event) reader.utf8(JSON_BYTES_MAX)
     else if (this.#worker?.handleMessage(type, reader) !== true)
       throw new CorruptBytes(`unknown message ${type}`)
   }
 
-  #scheduled(reader: ByteReader): void {
+  #readBatchResponse(reader: ByteReader): void {
     const call = reader.varuint()
     const { count, copies, results } = readScheduled(reader)
     const pending = this.#pending.get(call)
@@ -216,10 +216,10 @@ export class PeerLink {
     if (pending.count !== count || count === 0)
       throw new CorruptBytes(`${count} answers to ${pending.count} tasks`)
     this.#take(call)
-    pending.asker.scheduled?.(results ?? NOTHING_SPECIAL, copies)
+    pending.responder.scheduled?.(results ?? ALL_CREATED, copies)
   }
 
-  #answer(reader: ByteReader): void {
+  #readResponse(reader: ByteReader): void {
     const call = reader.varuint()
     const isOk = reader.u8() === 1
     const text = reader.utf8(JSON_BYTES_MAX)
@@ -228,13 +228,13 @@ export class PeerLink {
     // Validate before removing the pending call, so that a malformed response still reports the call as lost.
     if (pending.count > 0) throw new CorruptBytes('the answer to a batch is none')
     const error = isOk ? undefined : readError(text)
-    if (isOk) checkAnswer(text)
+    if (isOk) validateResponse(text)
     this.#take(call)
-    if (error === undefined) pending.asker.answered(text)
-    else pending.asker.refused(error)
+    if (error === undefined) pending.responder.answered(text)
+    else pending.responder.refused(error)
   }
 
-  #closed(): void {
+  #onClosed(): void {
     if (!this.#isOpen) return
     this.#isOpen = false
     this.#worker?.closed()
@@ -242,15 +242,15 @@ export class PeerLink {
     this.#pending.clear()
     this.#pendingBytes = 0
     this.#host.closed(this)
-    for (const { asker } of pending) asker.lost()
+    for (const { responder: asker } of pending) asker.lost()
     this.#host.requestTurnEnd()
   }
 }
 
-const NOTHING_SPECIAL: Results = Object.freeze([])
+const ALL_CREATED: Results = Object.freeze([])
 
 /** Validates a response, because it is relayed unchanged and must not break the client's parser. */
-function checkAnswer(text: string): void {
+function validateResponse(text: string): void {
   const answer = parseJson(text)
   if (typeof answer !== 'object' || answer === null) throw new CorruptBytes('an answer that is no object')
 }
@@ -261,7 +261,7 @@ function checkAnswer(text: string): void {
  * Resolves with the JSON response. Rejects with UNREACHABLE if the link is missing or times out, with TOO_MANY if the
  * link is full, or with the node's own error.
  */
-export function askLink(
+export function callWithTimeout(
   clock: Clock,
   node: string,
   link: PeerLink | undefined,
@@ -269,7 +269,7 @@ export function askLink(
   withinMs: number,
 ): Promise<string> {
   return new Promise((resolve, reject) => {
-    if (link === undefined) return reject(silentNode(node))
+    if (link === undefined) return reject(unreachableError(node))
     if (link.isFull)
       return reject(
         new CarillonError('TOO_MANY', `Too many calls are in flight to node ${node}. Retry later.`),
@@ -277,21 +277,21 @@ export function askLink(
     let call = 0
     const timer = clock.setTimer(withinMs, () => {
       link.forget(call)
-      reject(silentNode(node))
+      reject(unreachableError(node))
     })
-    const ends = (end: () => void): void => {
+    const settle = (end: () => void): void => {
       timer.cancel()
       end()
     }
     call = link.call(request, {
-      answered: json => ends(() => resolve(json)),
-      refused: error => ends(() => reject(error)),
-      lost: () => ends(() => reject(silentNode(node))),
+      answered: json => settle(() => resolve(json)),
+      refused: error => settle(() => reject(error)),
+      lost: () => settle(() => reject(unreachableError(node))),
     })
   })
 }
 
-function silentNode(node: string): CarillonError {
+function unreachableError(node: string): CarillonError {
   return new CarillonError('UNREACHABLE', `Node ${node} is not responding.`)
 }
 
@@ -341,7 +341,7 @@ export class PeerLinks {
 
   connected(node: string): void {
     this.#connected.add(node)
-    this.#look(node)
+    this.#ensureLink(node)
   }
 
   disconnected(node: string): void {
@@ -350,10 +350,10 @@ export class PeerLinks {
   }
 
   viewChanged(view: MemberView): void {
-    const there = view.stores.filter(({ state, node }) => state !== 'away' && node !== this.#parts.self)
-    this.#members = new Set(there.map(({ node }) => node))
+    const reachable = view.stores.filter(({ state, node }) => state !== 'away' && node !== this.#parts.self)
+    this.#members = new Set(reachable.map(({ node }) => node))
     for (const link of [...this.#links.values()]) if (!this.#members.has(link.node)) link.close()
-    for (const node of this.#connected) this.#look(node)
+    for (const node of this.#connected) this.#ensureLink(node)
   }
 
   /** Flushes all links at the end of a turn. */
@@ -367,24 +367,24 @@ export class PeerLinks {
     for (const link of [...this.#links.values()]) link.close()
   }
 
-  #look(node: string): void {
+  #ensureLink(node: string): void {
     if (this.#isStopped || !this.#members.has(node) || this.#links.has(node)) return
     const channel = this.#parts.open(node)
     if (channel === undefined) return
     const { workerFor, opened, requestTurnEnd, failed } = this.#parts
-    const host = { requestTurnEnd, failed, closed: (link: PeerLink) => this.#closed(link) }
+    const host = { requestTurnEnd, failed, closed: (link: PeerLink) => this.#onClosed(link) }
     const link = new PeerLink(node, channel, this.#limits, host, workerFor?.(node))
     this.#links.set(node, link)
     link.start()
     opened(link)
   }
 
-  #closed({ node }: PeerLink): void {
+  #onClosed({ node }: PeerLink): void {
     this.#links.delete(node)
     if (this.#isStopped || !this.#connected.has(node)) return
     this.#timer?.cancel()
     this.#timer = this.#parts.clock.setTimer(REOPEN_MS, () => {
-      for (const each of this.#connected) this.#look(each)
+      for (const each of this.#connected) this.#ensureLink(each)
     })
   }
 }

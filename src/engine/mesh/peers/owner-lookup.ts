@@ -6,12 +6,12 @@ import type { Clock } from '../../../ports/clock.ts'
 import type { CallPart } from './forwarded-calls.ts'
 import type { PeerLink } from './links.ts'
 
-export interface AgainOptions {
+export interface RetryBackoffOptions {
   /** The backoff between retries. A shorter backoff finds a new owner sooner but wastes more requests. */
   readonly again: Backoff
 }
 
-export interface AskingParts {
+export interface OwnerLookupParts {
   readonly self: string
   /** Whether this node currently owns the range. */
   readonly isOpen: (range: number) => boolean
@@ -21,38 +21,43 @@ export interface AskingParts {
 }
 
 /** Returns the range's owner if that is this node or a connected node, and undefined otherwise. */
-export function nodeToAsk({ self, isOpen, nodeFor, link }: AskingParts, range: number): string | undefined {
+export function reachableOwner(
+  { self, isOpen, nodeFor, link }: OwnerLookupParts,
+  range: number,
+): string | undefined {
   if (isOpen(range)) return self
   const node = nodeFor(range)
   return node === undefined || node === self || link(node) === undefined ? undefined : node
 }
 
 /** Caches the owners named in rejections and prefers them, because the rejecting node may have a newer view. */
-export class NamedOwners {
-  readonly #parts: AskingParts
+export class OwnerRedirects {
+  readonly #parts: OwnerLookupParts
   /** The redirect target of each range. */
-  readonly #named = new Map<number, string>()
+  readonly #redirects = new Map<number, string>()
 
-  constructor(parts: AskingParts) {
+  constructor(parts: OwnerLookupParts) {
     this.#parts = parts
   }
 
-  nodeToAsk(range: number): string | undefined {
+  reachableOwner(range: number): string | undefined {
     const { isOpen, link } = this.#parts
-    const named = isOpen(range) ? undefined : this.#named.get(range)
-    return named !== undefined && link(named) !== undefined ? named : nodeToAsk(this.#parts, range)
+    const redirect = isOpen(range) ? undefined : this.#redirects.get(range)
+    return redirect !== undefined && link(redirect) !== undefined
+      ? redirect
+      : reachableOwner(this.#parts, range)
   }
 
   /** Records that `node` rejected a call and named `owner` instead. Returns true if there is a redirect to follow. */
-  refused(range: number, node: string, owner: string | undefined): boolean {
-    if (owner !== undefined && owner !== node) this.#named.set(range, owner)
-    else if (this.#named.get(range) === node) this.#named.delete(range)
-    return this.#named.has(range)
+  recordRejection(range: number, node: string, owner: string | undefined): boolean {
+    if (owner !== undefined && owner !== node) this.#redirects.set(range, owner)
+    else if (this.#redirects.get(range) === node) this.#redirects.delete(range)
+    return this.#redirects.has(range)
   }
 
   /** Drops all redirects after a view change. */
   clear(): void {
-    this.#named.clear()
+    this.#redirects.clear()
   }
 }
 
@@ -66,7 +71,7 @@ interface WaitingCallsHost {
    * Probes the range's owner. `onResult` receives undefined if the owner accepts calls, or else the reason. It may
    * never be called.
    */
-  ask(part: CallPart, told: (why: string | undefined) => void): void
+  probe(part: CallPart, onResult: (why: string | undefined) => void): void
   route(part: CallPart): void
 }
 
@@ -82,20 +87,20 @@ interface WaitingRange {
 }
 
 /** Probe times are rounded up to a multiple of this value, so that probes are batched. */
-const GRID_MS = 10
+const PROBE_GRANULARITY_MS = 10
 
 export class WaitingCalls {
   readonly #clock: Clock
-  readonly #options: AgainOptions
+  readonly #options: RetryBackoffOptions
   readonly #host: WaitingCallsHost
   readonly #ranges = new Map<number, WaitingRange>()
   readonly #earliestTimer: EarliestTimer
 
-  constructor(clock: Clock, options: AgainOptions, host: WaitingCallsHost) {
+  constructor(clock: Clock, options: RetryBackoffOptions, host: WaitingCallsHost) {
     this.#clock = clock
     this.#options = options
     this.#host = host
-    this.#earliestTimer = new EarliestTimer(clock, () => this.#ask())
+    this.#earliestTimer = new EarliestTimer(clock, () => this.#probeDueRanges())
   }
 
   /** Whether the range is unavailable, so that new calls must be queued too. */
@@ -116,7 +121,7 @@ export class WaitingCalls {
     if (range.isOpen) {
       range.isOpen = false
       range.tries = part.tries
-      this.#pause(range)
+      this.#scheduleProbe(range)
     }
     range.why = why ?? range.why
     range.parts.add(part)
@@ -131,35 +136,35 @@ export class WaitingCalls {
   retryNow(): void {
     const now = this.#clock.monotonic()
     for (const range of this.#ranges.values()) range.at = now
-    if (this.#ranges.size > 0) this.#earliestTimer.by(now)
+    if (this.#ranges.size > 0) this.#earliestTimer.fireBy(now)
   }
 
   stop(): void {
     this.#earliestTimer.cancel()
   }
 
-  #pause(range: WaitingRange): void {
+  #scheduleProbe(range: WaitingRange): void {
     const at = this.#clock.monotonic() + backoffMs(this.#options.again, range.tries++)
-    range.at = Math.ceil(at / GRID_MS) * GRID_MS
-    this.#earliestTimer.by(range.at)
+    range.at = Math.ceil(at / PROBE_GRANULARITY_MS) * PROBE_GRANULARITY_MS
+    this.#earliestTimer.fireBy(range.at)
   }
 
-  #ask(): void {
+  #probeDueRanges(): void {
     const now = this.#clock.monotonic()
     for (const range of this.#ranges.values()) {
-      if (range.at > now) this.#earliestTimer.by(range.at)
+      if (range.at > now) this.#earliestTimer.fireBy(range.at)
       else {
-        this.#pause(range)
+        this.#scheduleProbe(range)
         const [first] = range.parts
-        this.#host.ask(first as CallPart, why => {
-          if (why === undefined) this.#open(range)
+        this.#host.probe(first as CallPart, why => {
+          if (why === undefined) this.#releaseCalls(range)
           else range.why = why
         })
       }
     }
   }
 
-  #open(range: WaitingRange): void {
+  #releaseCalls(range: WaitingRange): void {
     range.isOpen = true
     for (const part of range.parts) {
       this.remove(part)

@@ -6,39 +6,39 @@
  * sparse mesh, and a single request in a dense one.
  */
 
-import { CarillonError, isCarillonError, mayPass, PASSING_THERE } from '../../../errors.ts'
+import { CarillonError, isCarillonError, isTransientError, TRANSIENT_REMOTE_CODES } from '../../../errors.ts'
 import { CorruptBytes } from '../../../lib/bytes.ts'
 import { backoffMs, sleep } from '../../../lib/try-again.ts'
 import type { TaskView } from '../../../model/task/views.ts'
 import {
-  type CallAnswers,
-  rangesFrom,
-  rangesText,
+  type CallResponses,
+  decodeRangeSet,
+  encodeRangeSet,
   type TaskFilter,
   type TasksRequest,
 } from '../../../model/wire/calls.ts'
 import { parseJson } from '../../../model/wire/frame.ts'
 import type { Clock } from '../../../ports/clock.ts'
-import { cursorOf, LAST_ID, placeOf } from '../../requests/queries.ts'
+import { cursorOf, LAST_ID, parseTaskCursor } from '../../requests/queries.ts'
 import type { RecordKey } from '../../store/index-reader.ts'
-import { askLink } from './links.ts'
-import { type AgainOptions, type AskingParts, nodeToAsk } from './owner-lookup.ts'
+import { callWithTimeout } from './links.ts'
+import { type OwnerLookupParts, type RetryBackoffOptions, reachableOwner } from './owner-lookup.ts'
 
-interface ListingOptions extends AgainOptions {
+interface ListingOptions extends RetryBackoffOptions {
   readonly callDeadlineMs: number
 }
 
-interface ListingParts extends AskingParts {
+interface ListingParts extends OwnerLookupParts {
   readonly clock: Clock
   readonly ranges: number
   readonly rangeOf: (id: string) => number
-  readonly here: (request: TasksRequest) => Promise<CallAnswers['tasks']>
+  readonly here: (request: TasksRequest) => Promise<CallResponses['tasks']>
   /** Describes the range's unreachable replicas for an error message, if there are any. */
   readonly away?: ((range: number) => string | undefined) | undefined
 }
 
 /** A page of tasks from one node. */
-interface Told {
+interface NodePage {
   readonly from: RecordKey
   readonly tasks: readonly TaskView[]
   readonly ranges: ReadonlySet<number>
@@ -51,9 +51,9 @@ const LIMIT_MAX = 1000
 /** A page is returned early when it reaches this size. */
 const PAGE_BYTES = 8 * 1024 * 1024
 /** A page that has made progress waits at most this long for an unavailable range. */
-const SHORT_AFTER_MS = 1000
+const PARTIAL_PAGE_AFTER_MS = 1000
 
-export class Listing {
+export class MeshTaskListing {
   readonly #parts: ListingParts
   readonly #options: ListingOptions
 
@@ -62,76 +62,83 @@ export class Listing {
     this.#options = options
   }
 
-  async page(filter: TaskFilter, after: string | undefined, limit: number): Promise<CallAnswers['tasks']> {
+  async page(filter: TaskFilter, after: string | undefined, limit: number): Promise<CallResponses['tasks']> {
     const { clock, ranges } = this.#parts
     const { callDeadlineMs } = this.#options
     const max = Math.min(Math.max(1, limit), LIMIT_MAX)
-    const from = after === undefined ? startOf(0) : given(placeOf(after))
+    const from = after === undefined ? startOf(0) : normalizePosition(parseTaskCursor(after))
     const beganAt = clock.monotonic()
-    const heard = new Map<string, Told>()
+    const pagesByNode = new Map<string, NodePage>()
     const tasks: TaskView[] = []
-    let place = from
+    let position = from
     let bytes = 0
     let failures = 0
-    while (place.range < ranges) {
-      if (tasks.length >= max) return { tasks, after: cursor(place) }
-      const told = [...heard.values()].find(each => covers(each, place))
-      if (told !== undefined) {
-        place = this.#take(told, place, max, tasks)
+    while (position.range < ranges) {
+      if (tasks.length >= max) return { tasks, after: cursor(position) }
+      const nodePage = [...pagesByNode.values()].find(each => covers(each, position))
+      if (nodePage !== undefined) {
+        position = this.#take(nodePage, position, max, tasks)
         failures = 0
         continue
       }
       // Check the size only after using the fetched pages. Otherwise, one large response would be requested forever.
-      if (bytes >= PAGE_BYTES && place !== from) return { tasks, after: cursor(place) }
-      const node = nodeToAsk(this.#parts, place.range)
-      const left = beganAt + callDeadlineMs - clock.monotonic()
-      let answer: Told | CarillonError
-      if (node === undefined) answer = nobody(place.range, this.#parts.away?.(place.range))
-      else answer = await this.#ask(node, filter, place, max - tasks.length, Math.max(1, left))
+      if (bytes >= PAGE_BYTES && position !== from) return { tasks, after: cursor(position) }
+      const node = reachableOwner(this.#parts, position.range)
+      const remainingMs = beganAt + callDeadlineMs - clock.monotonic()
+      let answer: NodePage | CarillonError
+      if (node === undefined) answer = noOwnerError(position.range, this.#parts.away?.(position.range))
+      else
+        answer = await this.#fetchPage(node, filter, position, max - tasks.length, Math.max(1, remainingMs))
       if (!(answer instanceof CarillonError)) {
-        heard.set(node as string, answer)
+        pagesByNode.set(node as string, answer)
         bytes += answer.bytes
-        if (covers(answer, place)) continue
+        if (covers(answer, position)) continue
       }
       const waited = clock.monotonic() - beganAt
-      if (place !== from && waited >= SHORT_AFTER_MS) return { tasks, after: cursor(place) }
+      if (position !== from && waited >= PARTIAL_PAGE_AFTER_MS) return { tasks, after: cursor(position) }
       if (waited >= callDeadlineMs)
-        throw gaveUp(place.range, ranges, node, answer instanceof CarillonError ? answer : undefined, waited)
+        throw timeoutError(
+          position.range,
+          ranges,
+          node,
+          answer instanceof CarillonError ? answer : undefined,
+          waited,
+        )
       await sleep(clock, backoffMs(this.#options.again, failures++))
     }
     return { tasks, after: null }
   }
 
   /** Appends the page's tasks from the current range, and returns the next position. */
-  #take(told: Told, place: RecordKey, max: number, tasks: TaskView[]): RecordKey {
-    const { range } = place
-    for (const task of told.tasks) {
-      if (this.#parts.rangeOf(task.id) !== range || task.id <= place.id) continue
+  #take(nodePage: NodePage, position: RecordKey, max: number, tasks: TaskView[]): RecordKey {
+    const { range } = position
+    for (const task of nodePage.tasks) {
+      if (this.#parts.rangeOf(task.id) !== range || task.id <= position.id) continue
       tasks.push(task)
       if (tasks.length >= max) return { range, id: task.id }
     }
-    return told.to?.range === range ? given(told.to) : startOf(range + 1)
+    return nodePage.to?.range === range ? normalizePosition(nodePage.to) : startOf(range + 1)
   }
 
   /** Fetches a page from a node. Returns transient errors and throws all others. */
-  async #ask(
+  async #fetchPage(
     node: string,
     filter: TaskFilter,
     from: RecordKey,
     limit: number,
     withinMs: number,
-  ): Promise<Told | CarillonError> {
+  ): Promise<NodePage | CarillonError> {
     const { clock, self, ranges, here, link } = this.#parts
-    const wanted = rangesText(Array.from({ length: ranges - from.range }, (_, i) => from.range + i))
+    const wanted = encodeRangeSet(Array.from({ length: ranges - from.range }, (_, i) => from.range + i))
     const after = from.id === '' && from.range === 0 ? undefined : cursor(from)
     const request: TasksRequest = { method: 'tasks', filter, after, limit, ranges: wanted }
     try {
-      if (node === self) return toldOf(await here(request), from, 0)
-      const json = await askLink(clock, node, link(node), request, withinMs)
-      return toldOf(parseJson(json) as CallAnswers['tasks'] | null, from, json.length)
+      if (node === self) return parseNodePage(await here(request), from, 0)
+      const json = await callWithTimeout(clock, node, link(node), request, withinMs)
+      return parseNodePage(parseJson(json) as CallResponses['tasks'] | null, from, json.length)
     } catch (error) {
-      if (mayPass(error)) return error
-      if (node !== self && isCarillonError(error) && PASSING_THERE.has(error.code)) return error
+      if (isTransientError(error)) return error
+      if (node !== self && isCarillonError(error) && TRANSIENT_REMOTE_CODES.has(error.code)) return error
       if (node === self) throw error
       // A peer's storage failure or malformed response is retryable, because another node may take over the range.
       if (error instanceof CorruptBytes || isCarillonError(error, 'STORE_FAILED'))
@@ -144,27 +151,33 @@ export class Listing {
 }
 
 /** Validates a node's response. Throws CorruptBytes if it is malformed. */
-function toldOf(answer: CallAnswers['tasks'] | null, from: RecordKey, bytes: number): Told {
+function parseNodePage(answer: CallResponses['tasks'] | null, from: RecordKey, bytes: number): NodePage {
   const { tasks, after, ranges } = answer ?? NO_ANSWER
   const isPlain = Array.isArray(tasks) && tasks.every(task => typeof task?.id === 'string')
   if (!isPlain || (after !== null && typeof after !== 'string'))
     throw new CorruptBytes('a page of tasks that can not be read')
-  return { from, tasks, ranges: rangesFrom(ranges), to: after === null ? undefined : toldTo(after), bytes }
+  return {
+    from,
+    tasks,
+    ranges: decodeRangeSet(ranges),
+    to: after === null ? undefined : parsePageEnd(after),
+    bytes,
+  }
 }
 
-const NO_ANSWER: { readonly [field in keyof CallAnswers['tasks']]?: undefined } = {}
+const NO_ANSWER: { readonly [field in keyof CallResponses['tasks']]?: undefined } = {}
 
-function toldTo(after: string): RecordKey {
+function parsePageEnd(after: string): RecordKey {
   try {
-    return placeOf(after)
+    return parseTaskCursor(after)
   } catch (cause) {
     throw new CorruptBytes('a page of tasks that ends nowhere', { cause })
   }
 }
 
-function covers({ ranges, from, to }: Told, place: RecordKey): boolean {
-  if (!ranges.has(place.range) || isBefore(place, from)) return false
-  return to === undefined || isBefore(place, to)
+function covers({ ranges, from, to }: NodePage, position: RecordKey): boolean {
+  if (!ranges.has(position.range) || isBefore(position, from)) return false
+  return to === undefined || isBefore(position, to)
 }
 
 function isBefore(a: RecordKey, b: RecordKey): boolean {
@@ -176,15 +189,15 @@ function startOf(range: number): RecordKey {
   return { range, id: '' }
 }
 
-function given(place: RecordKey): RecordKey {
-  return place.id === LAST_ID ? startOf(place.range + 1) : place
+function normalizePosition(position: RecordKey): RecordKey {
+  return position.id === LAST_ID ? startOf(position.range + 1) : position
 }
 
 function cursor({ range, id }: RecordKey): string {
   return id === '' ? cursorOf({ range: range - 1, id: LAST_ID }) : cursorOf({ range, id })
 }
 
-function nobody(range: number, away: string | undefined): CarillonError {
+function noOwnerError(range: number, away: string | undefined): CarillonError {
   const why = away === undefined ? '' : `, because ${away}`
   return new CarillonError(
     'NOT_OWNER',
@@ -192,7 +205,7 @@ function nobody(range: number, away: string | undefined): CarillonError {
   )
 }
 
-function gaveUp(
+function timeoutError(
   range: number,
   ranges: number,
   node: string | undefined,

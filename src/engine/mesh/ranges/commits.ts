@@ -7,14 +7,14 @@
  */
 
 import { CarillonError } from '../../../errors.ts'
-import type { Fate } from '../../../model/task/record.ts'
+import type { ProposalOutcome } from '../../../model/task/record.ts'
 import type { Clock } from '../../../ports/clock.ts'
-import type { RequiredCopies } from '../../../protocols/replication/acknowledgements.ts'
+import type { AckLevel } from '../../../protocols/replication/acknowledgements.ts'
 import type { Replication } from '../../../protocols/replication/replication.ts'
 import { type CommitLog, type Committed, LogPosition, notCommitted } from '../../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import type { OwnedTask } from '../../runs/ownership.ts'
-import { notYetWritten } from '../../store/journal.ts'
+import { notYetWrittenError } from '../../store/journal.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { followUpsOf } from './follow-ups.ts'
 
@@ -37,29 +37,29 @@ export interface CommitParts {
   readonly replication: Pick<Replication, 'acknowledge' | 'together' | 'deliverFollowUps'>
   readonly ownsTask: (task: OwnedTask) => boolean
   /** Returns the default acknowledgement level for the current mesh size. */
-  readonly copies: () => RequiredCopies
+  readonly copies: () => AckLevel
   /** Called when `nextAt` may have moved earlier. */
-  readonly waits: () => void
+  readonly deadlineChanged: () => void
   readonly requestTurnEnd: () => void
 }
 
 interface PendingCommit {
   readonly until: number
   /** The number of unconfirmed changes. */
-  left: number
+  unconfirmed: number
   /** The lowest replica count among the confirmed changes. */
   copies: number
-  readonly ends: Array<() => void>
+  readonly cancelWaits: Array<() => void>
   /** `fate` is set if a proposal was discarded. */
-  readonly done: (inTime: boolean, copies: number, fate?: Fate) => void
+  readonly done: (inTime: boolean, copies: number, fate?: ProposalOutcome) => void
 }
 
 export class Commits implements CommitLog {
   readonly #options: CommitOptions
   readonly #parts: CommitParts
   /** Waits for a write quorum, in deadline order. Waits for all replicas have a different timeout and their own set. */
-  readonly #calls = new Set<PendingCommit>()
-  readonly #firm = new Set<PendingCommit>()
+  readonly #quorumWaits = new Set<PendingCommit>()
+  readonly #allReplicaWaits = new Set<PendingCommit>()
 
   constructor(options: CommitOptions, parts: CommitParts) {
     this.#options = options
@@ -67,14 +67,14 @@ export class Commits implements CommitLog {
   }
 
   get waiting(): number {
-    return this.#calls.size + this.#firm.size
+    return this.#quorumWaits.size + this.#allReplicaWaits.size
   }
 
   /** The earliest deadline, or Infinity if nothing is pending. */
   get nextAt(): number {
     let next = Number.POSITIVE_INFINITY
-    for (const among of [this.#calls, this.#firm])
-      for (const { until } of among) {
+    for (const queue of [this.#quorumWaits, this.#allReplicaWaits])
+      for (const { until } of queue) {
         next = Math.min(next, until)
         break
       }
@@ -94,27 +94,27 @@ export class Commits implements CommitLog {
     else this.#committed(position, copies(), done)
   }
 
-  #committed(position: LogPosition, wanted: RequiredCopies, done: Committed): void {
-    this.#wait(this.#calls, position, wanted, this.#options.patienceMs, (inTime, copies, fate) => {
-      const { writesWait } = this.#parts.store
+  #committed(position: LogPosition, wanted: AckLevel, done: Committed): void {
+    this.#wait(this.#quorumWaits, position, wanted, this.#options.patienceMs, (inTime, copies, fate) => {
+      const { writesBlockedBy: writesWait } = this.#parts.store
       if (inTime) done(undefined, copies)
       else if (fate !== undefined) done(notCommitted(fate), 0)
       else if (wanted === 'up' && writesWait === undefined) this.#committed(position, 'any', done)
-      else done(writesWait === undefined ? notDurable(copies) : notYetWritten(writesWait), copies)
+      else done(writesWait === undefined ? notDurable(copies) : notYetWrittenError(writesWait), copies)
     })
   }
 
   confirmed(position: LogPosition, done: (firm: boolean, copies: number) => void): void {
-    const { store, waits } = this.#parts
+    const { store, deadlineChanged: waits } = this.#parts
     if (position.dots.size === 0) return done(false, 0)
     store.journal.endLazyWait()
     // The position is committed, so its proposals are published.
     position.strict.clear()
-    this.#wait(this.#firm, position, 'all', this.#options.firmMs, done)
+    this.#wait(this.#allReplicaWaits, position, 'all', this.#options.firmMs, done)
     waits()
   }
 
-  together(task: OwnedTask, write: () => void): void {
+  atomically(task: OwnedTask, write: () => void): void {
     const { store, replication } = this.#parts
     store.mesh.drafts.together(task, () => replication.together(task.range, write))
   }
@@ -133,26 +133,32 @@ export class Commits implements CommitLog {
   }
 
   #wait(
-    among: Set<PendingCommit>,
+    queue: Set<PendingCommit>,
     position: LogPosition,
-    copies: RequiredCopies,
+    copies: AckLevel,
     patienceMs: number,
     done: PendingCommit['done'],
   ): void {
     const { replication, clock } = this.#parts
     const until = clock.monotonic() + patienceMs
-    const waiting: PendingCommit = { until, left: 1, copies: Number.POSITIVE_INFINITY, ends: [], done }
-    among.add(waiting)
+    const waiting: PendingCommit = {
+      until,
+      unconfirmed: 1,
+      copies: Number.POSITIVE_INFINITY,
+      cancelWaits: [],
+      done,
+    }
+    queue.add(waiting)
     const confirmed = (count: number): void => {
       waiting.copies = Math.min(waiting.copies, count)
-      if (--waiting.left > 0 || !among.delete(waiting)) return
+      if (--waiting.unconfirmed > 0 || !queue.delete(waiting)) return
       done(true, Number.isFinite(waiting.copies) ? waiting.copies : 0)
     }
     const awaitCopies = (): void => {
       for (const [range, dots] of position.dots) {
         for (const dot of dots) {
-          waiting.left++
-          waiting.ends.push(replication.acknowledge(range, dot, copies, confirmed))
+          waiting.unconfirmed++
+          waiting.cancelWaits.push(replication.acknowledge(range, dot, copies, confirmed))
         }
       }
       confirmed(Number.POSITIVE_INFINITY)
@@ -161,9 +167,9 @@ export class Commits implements CommitLog {
     if (unpublished === 0) return awaitCopies()
     for (const tenure of position.strict)
       tenure.after(fate => {
-        if (!among.has(waiting)) return
+        if (!queue.has(waiting)) return
         if (fate !== 'committed') {
-          among.delete(waiting)
+          queue.delete(waiting)
           // The proposals of the position's other ranges may be committed.
           done(false, 0, position.dots.size > 1 ? 'unknown' : fate)
         } else if (--unpublished === 0) awaitCopies()
@@ -173,11 +179,11 @@ export class Commits implements CommitLog {
   /** Times out the waits whose deadline has passed. */
   tick(): void {
     const now = this.#parts.clock.monotonic()
-    for (const among of [this.#calls, this.#firm]) {
-      for (const waiting of among) {
+    for (const queue of [this.#quorumWaits, this.#allReplicaWaits]) {
+      for (const waiting of queue) {
         if (waiting.until > now) break
-        among.delete(waiting)
-        for (const end of waiting.ends) end()
+        queue.delete(waiting)
+        for (const end of waiting.cancelWaits) end()
         const { copies } = waiting
         waiting.done(false, Number.isFinite(copies) ? copies : 0)
       }

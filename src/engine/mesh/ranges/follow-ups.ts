@@ -3,7 +3,7 @@
  * creation.
  */
 
-import { isNotice, targetOf } from '../../../model/task/notices.ts'
+import { isNotice, noticeTargetOf } from '../../../model/task/notices.ts'
 import type { FollowUp, FollowUpHost } from '../../../protocols/replication/replica-host.ts'
 import type { ScheduleCalls } from '../../requests/schedule.ts'
 import type { CommitLog, LogPosition } from '../../runs/commit-log.ts'
@@ -38,7 +38,7 @@ export function followUpHost(
         })
       })
     },
-    followUpDelivered: (source, id) => scheduleCalls.handedOn(source, id),
+    followUpDelivered: (source, id) => scheduleCalls.removeFromOutbox(source, id),
   }
 }
 
@@ -58,7 +58,7 @@ export function followUpsOf(
   const { range } = notices[0] as LiveRecord
   const waiting = new Set(Array.from(store.outboxOf(range), ({ id }) => id))
   return records
-    .filter(({ id, definition }) => !isNotice(definition) || !waiting.has(targetOf(id)))
+    .filter(({ id, definition }) => !isNotice(definition) || !waiting.has(noticeTargetOf(id)))
     .map(record => followUpOf(record, store))
 }
 

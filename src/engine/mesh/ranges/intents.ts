@@ -61,10 +61,12 @@ export class Intents {
    * Applies committed changes as if another replica had sent them. Their records must be in memory. `declaredCauses`
    * covers the causal dependencies that the actor's earlier changes already listed.
    */
-  publish(replica: RangeReplica, { actor, n, bytes }: Changes, named = VersionVector.EMPTY): void {
+  publish(replica: RangeReplica, { actor, n, bytes }: Changes, declaredCauses = VersionVector.EMPTY): void {
     const reader = new ByteReader(bytes)
     const { applied } = replica
-    let after = [...applied.cleanDots()].filter(dot => dot.actor !== actor && named.of(dot.actor) < dot.n)
+    let after = [...applied.contiguousDots()].filter(
+      dot => dot.actor !== actor && declaredCauses.of(dot.actor) < dot.n,
+    )
     let next = n
     for (; next <= applied.of(actor) && reader.remaining > 0; next++) reader.skip(reader.varuint())
     while (reader.remaining > 0) {
@@ -86,12 +88,12 @@ export class Intents {
   catchUp(replica: RangeReplica, marks: Marks): boolean {
     const { range } = replica
     if (this.#reading.has(range)) return false
-    if (!replica.holds) this.#loaded.add(range)
+    if (!replica.hasData) this.#loaded.add(range)
     if (!this.#loaded.has(range)) {
       this.#afterRead(range, loadStaged(this.#store, range), () => this.#loaded.add(range))
       return false
     }
-    const lacking = this.#lacking(replica, marks)
+    const lacking = this.#laggingActors(replica, marks)
     if (lacking.length === 0) return true
     const intent = this.#nextCommitted(replica, marks)
     if (intent === undefined) return false
@@ -122,17 +124,22 @@ export class Intents {
   }
 
   /** The names of the actors whose marks this replica has not reached. */
-  #lacking({ applied }: RangeReplica, marks: Marks): string[] {
+  #laggingActors({ applied }: RangeReplica, marks: Marks): string[] {
     const have = new Map(
-      applied.actors.map(actor => [this.#store.actors.nameOf(actor), applied.cleanOf(actor)]),
+      applied.actors.map(actor => [this.#store.actors.nameOf(actor), applied.contiguousOf(actor)]),
     )
     return [...marks].flatMap(([name, n]) => ((have.get(name) ?? 0) < n ? name : []))
   }
 
   #nextCommitted(replica: RangeReplica, marks: Marks): Intent | undefined {
-    const [name, ...others] = this.#lacking(replica, marks)
+    const [name, ...others] = this.#laggingActors(replica, marks)
     // The other marks cover the causes of the intent. An incoming copy may already include its changes, and may have dropped their records.
-    if (name === undefined || others.length > 0 || replica.activeCopies.isComing || !replica.takesEnds)
+    if (
+      name === undefined ||
+      others.length > 0 ||
+      replica.activeCopies.isReceivingRange ||
+      !replica.acceptsOutcomes
+    )
       return undefined
     const next = replica.applied.of(this.#actorNamed(name)) + 1
     const mark = marks.get(name) as number

@@ -21,13 +21,13 @@ export interface OwnersParts {
   readonly ranges: number
   readonly actors: Pick<Actors, 'nameOf'>
   readonly contact: Pick<QuorumContact, 'hasWriteQuorum' | 'mayBePartitioned' | 'canDiverge'>
-  readonly endedStarts: Pick<EndedStarts, 'isLive'>
+  readonly incarnations: Pick<IncarnationTracker, 'isLive'>
   /** Returns undefined until this node has joined a mesh. */
   readonly replication: () => Replication | undefined
   /** Returns undefined until this node has joined a mesh. */
   readonly strict: () => StrictRanges | undefined
   readonly nodeOf: (store: string) => string | undefined
-  readonly lookAtClock: () => void
+  readonly detectClockJump: () => void
   /** Whether the node runs a version that applies strict changes before their commit. */
   readonly isOlder: (node: string) => boolean
   readonly changed: (range: number, owns: boolean) => void
@@ -53,10 +53,10 @@ export class Owners implements Ownership {
   /** How long after acquiring a range this node waits for an attempt that an unknown process started. */
   readonly #orphanMs: number
   /** When each range was acquired, in monotonic ms, or NaN if this node does not own it. */
-  readonly #since: Float64Array
+  readonly #ownedSince: Float64Array
   /** Ranges that were acquired or released in this turn. */
   readonly #changed = new Set<number>()
-  readonly #refusals = new Map<string | undefined, CarillonError>()
+  readonly #notOwnerErrors = new Map<string | undefined, CarillonError>()
   #isWaking = false
   /** For each range released after a suspension, the deadline for learning its owner, in monotonic ms. */
   readonly #doubtUntil = new Map<number, number>()
@@ -64,11 +64,11 @@ export class Owners implements Ownership {
   constructor(parts: OwnersParts, orphanMs: number) {
     this.#parts = parts
     this.#orphanMs = orphanMs
-    this.#since = new Float64Array(parts.ranges).fill(Number.NaN)
+    this.#ownedSince = new Float64Array(parts.ranges).fill(Number.NaN)
   }
 
   owns(range: number): boolean {
-    return !Number.isNaN(this.#since[range] as number)
+    return !Number.isNaN(this.#ownedSince[range] as number)
   }
 
   ownsTask(task: OwnedTask): boolean {
@@ -81,7 +81,7 @@ export class Owners implements Ownership {
 
   get count(): number {
     let count = 0
-    for (const since of this.#since) if (!Number.isNaN(since)) count++
+    for (const since of this.#ownedSince) if (!Number.isNaN(since)) count++
     return count
   }
 
@@ -105,7 +105,7 @@ export class Owners implements Ownership {
   }
 
   #set(range: number, since: number): void {
-    this.#since[range] = since
+    this.#ownedSince[range] = since
     this.#changed.add(range)
     this.#parts.changed(range, this.owns(range))
   }
@@ -123,7 +123,7 @@ export class Owners implements Ownership {
   }
 
   #owned(): OwnedRanges {
-    const of = this.#since.length
+    const of = this.#ownedSince.length
     const ranges: number[] = []
     for (let range = 0; range < of && ranges.length < OWNED_RANGES_MAX; range++)
       if (this.owns(range)) ranges.push(range)
@@ -138,7 +138,7 @@ export class Owners implements Ownership {
     return owner === undefined ? undefined : this.#parts.nodeOf(owner)
   }
 
-  refusal(range: number): CarillonError | undefined {
+  rejection(range: number): CarillonError | undefined {
     if (this.owns(range)) return undefined
     const { replication, self } = this.#parts
     const known = replication()
@@ -152,8 +152,8 @@ export class Owners implements Ownership {
     return this.#notOwner(owner === self ? undefined : owner)
   }
 
-  refusalOf(task: OwnedTask): CarillonError | undefined {
-    const refusal = this.refusal(task.range)
+  rejectionOf(task: OwnedTask): CarillonError | undefined {
+    const refusal = this.rejection(task.range)
     if (refusal !== undefined || !isStrict(task.definition.policy)) return refusal
     return (
       this.#parts.strict()?.refusal(task.range) ?? (isOutdated(task) ? this.#notOwner(undefined) : undefined)
@@ -164,8 +164,8 @@ export class Owners implements Ownership {
     this.#parts.strict()?.noticeEpoch(range, epochOf(fence))
   }
 
-  keeps(range: number): boolean {
-    return this.#parts.replication()?.replica(range)?.takesEnds === true
+  isReplicaOf(range: number): boolean {
+    return this.#parts.replication()?.replica(range)?.acceptsOutcomes === true
   }
 
   hasApplied(range: number, actor: string, n: number): boolean {
@@ -181,7 +181,7 @@ export class Owners implements Ownership {
     return node !== undefined && this.#parts.isOlder(node)
   }
 
-  confirm(task: OwnedTask, done: (acts: boolean) => void): void {
+  confirm(task: OwnedTask, done: (isOwner: boolean) => void): void {
     const strict = this.#parts.strict()
     if (!this.ownsTask(task) || strict === undefined || !isStrict(task.definition.policy))
       done(this.ownsTask(task))
@@ -190,7 +190,7 @@ export class Owners implements Ownership {
 
   /** Caches one error per owner, because a bulk call may need thousands and stack traces are expensive. */
   #notOwner(owner: string | undefined): CarillonError {
-    let error = this.#refusals.get(owner)
+    let error = this.#notOwnerErrors.get(owner)
     if (error === undefined) {
       const node = owner === undefined ? undefined : this.#parts.nodeOf(owner)
       const who =
@@ -200,17 +200,17 @@ export class Owners implements Ownership {
       error = new CarillonError('NOT_OWNER', `This node is not responsible for the task. ${who}`, {
         owner: node,
       })
-      this.#refusals.set(owner, error)
+      this.#notOwnerErrors.set(owner, error)
     }
     return error
   }
 
   /** Clears the cached errors, because members may have moved to other nodes. */
   viewChanged(): void {
-    this.#refusals.clear()
+    this.#notOwnerErrors.clear()
   }
 
-  quorumRefusal(): CarillonError | undefined {
+  quorumRejection(): CarillonError | undefined {
     if (this.#parts.contact.hasWriteQuorum) return undefined
     return new CarillonError(
       'NOT_OWNER',
@@ -226,21 +226,21 @@ export class Owners implements Ownership {
     return ageMs < DETECTION_MS || contact.mayBePartitioned
   }
 
-  lifeMin(range: number): number {
-    return this.#parts.replication()?.replica(range)?.lifeMin ?? Number.NEGATIVE_INFINITY
+  generationMin(range: number): number {
+    return this.#parts.replication()?.replica(range)?.taskGenerationMin ?? Number.NEGATIVE_INFINITY
   }
 
   mayRunElsewhere(range: number, actor: number): boolean {
-    const { clock, actors, endedStarts } = this.#parts
+    const { clock, actors, incarnations: endedStarts } = this.#parts
     // A copied record has no actor for an attempt whose start was not journaled yet.
     const known = actor < 0 ? undefined : endedStarts.isLive(actors.nameOf(actor))
-    return known ?? clock.monotonic() - (this.#since[range] as number) < this.#orphanMs
+    return known ?? clock.monotonic() - (this.#ownedSince[range] as number) < this.#orphanMs
   }
 
-  noticeSleep(): void {
-    this.#parts.lookAtClock()
+  detectSuspension(): void {
+    this.#parts.detectClockJump()
     this.#isWaking = true
-    this.#parts.replication()?.noticeSleep()
+    this.#parts.replication()?.detectSuspension()
     this.#isWaking = false
   }
 }
@@ -266,27 +266,27 @@ function isOutdated(task: OwnedTask): boolean {
  * The number of former incarnations to remember, at about 100 bytes each. Attempts of older incarnations are retried
  * only after `orphanMs`.
  */
-export const PAST_STARTS_MAX = 1000
+export const FORMER_INCARNATIONS_MAX = 1000
 
-export class EndedStarts {
+export class IncarnationTracker {
   readonly #self: string
   /** Whether each current incarnation is live, by the ID prefix that its actors share. */
-  #present: ReadonlyMap<string, boolean> = new Map()
+  #current: ReadonlyMap<string, boolean> = new Map()
   /** Former incarnations, oldest first. */
-  readonly #past = new Set<string>()
+  readonly #former = new Set<string>()
 
   constructor(self: string) {
     this.#self = prefixOf(self)
   }
 
   update({ stores }: MemberView): void {
-    const before = this.#present
-    this.#present = new Map(stores.map(({ startId, state }) => [prefixOf(startId), state === 'live']))
-    for (const start of before.keys()) if (!this.#present.has(start)) this.#past.add(start)
-    for (const start of this.#present.keys()) this.#past.delete(start)
-    for (const oldest of this.#past) {
-      if (this.#past.size <= PAST_STARTS_MAX) break
-      this.#past.delete(oldest)
+    const before = this.#current
+    this.#current = new Map(stores.map(({ startId, state }) => [prefixOf(startId), state === 'live']))
+    for (const start of before.keys()) if (!this.#current.has(start)) this.#former.add(start)
+    for (const start of this.#current.keys()) this.#former.delete(start)
+    for (const oldest of this.#former) {
+      if (this.#former.size <= FORMER_INCARNATIONS_MAX) break
+      this.#former.delete(oldest)
     }
   }
 
@@ -297,7 +297,7 @@ export class EndedStarts {
   isLive(startId: string): boolean | undefined {
     const prefix = prefixOf(startId)
     if (prefix === this.#self) return false
-    return this.#present.get(prefix) ?? (this.#past.has(prefix) ? false : undefined)
+    return this.#current.get(prefix) ?? (this.#former.has(prefix) ? false : undefined)
   }
 }
 

@@ -49,7 +49,7 @@ interface OpenTenure {
   /** Raft has committed the changes below this number. */
   committedBelow: number
   /** The causal dependencies that the published changes have already listed. */
-  named: VersionVector
+  declaredCauses: VersionVector
   /** When the range counts as stalled unless a proposal is published, monotonic ms. */
   stallsAt: number
   isStalled: boolean
@@ -57,13 +57,13 @@ interface OpenTenure {
 
 export class Proposals implements Tenures {
   readonly #parts: ProposalsParts
-  readonly #patienceMs: number
+  readonly #stallTimeoutMs: number
   readonly #intents: Intents
   readonly #tenures = new Map<number, OpenTenure>()
   /** The actors of this process for strict changes. All ranges use them in the same order, which keeps the actor table small. */
   readonly #actors: number[] = []
   /** For each range, the index of its latest actor and the number of that actor's next change. */
-  readonly #used = new Map<number, { readonly index: number; nextN: number }>()
+  readonly #actorByRange = new Map<number, { readonly index: number; nextN: number }>()
   readonly #committed = new Set<OpenTenure>()
   /** Ranges that may have intents of other epochs. */
   readonly #toSweep = new Set<number>()
@@ -75,9 +75,9 @@ export class Proposals implements Tenures {
   readonly #timer: EarliestTimer
 
   /** `stallTimeoutMs` is how long a proposal may wait before its range counts as stalled. */
-  constructor(parts: ProposalsParts, patienceMs: number) {
+  constructor(parts: ProposalsParts, stallTimeoutMs: number) {
     this.#parts = parts
-    this.#patienceMs = patienceMs
+    this.#stallTimeoutMs = stallTimeoutMs
     this.#intents = new Intents(parts.store)
     this.#timer = new EarliestTimer(parts.clock, () => this.#findStalled())
   }
@@ -101,7 +101,7 @@ export class Proposals implements Tenures {
       drafts: store.mesh.drafts.open(range, epoch, actor, replica.applied.of(actor) + 1),
       intents: new Map(),
       committedBelow: 0,
-      named: VersionVector.EMPTY,
+      declaredCauses: VersionVector.EMPTY,
       stallsAt: Number.POSITIVE_INFINITY,
       isStalled: false,
     })
@@ -112,10 +112,10 @@ export class Proposals implements Tenures {
 
   /** Reuses the range's actor if all its changes were published, so that the version vector does not grow with each epoch. */
   #actorFor(range: number, applied: VersionVector): number {
-    let { index = 0, nextN = 1 } = this.#used.get(range) ?? {}
+    let { index = 0, nextN = 1 } = this.#actorByRange.get(range) ?? {}
     const last = this.#actors[index]
     if (last !== undefined && applied.of(last) + 1 !== nextN) [index, nextN] = [index + 1, 1]
-    this.#used.set(range, { index, nextN })
+    this.#actorByRange.set(range, { index, nextN })
     this.#actors[index] ??= this.#parts.store.mesh.newActor()
     return this.#actors[index] as number
   }
@@ -133,7 +133,7 @@ export class Proposals implements Tenures {
 
   #dropVoid(range: number, parts: readonly LiveRecord[]): void {
     const { store, replication } = this.#parts
-    if (replication.replica(range)?.takesEnds === true) unstage(store, parts)
+    if (replication.replica(range)?.acceptsOutcomes === true) unstage(store, parts)
   }
 
   /** Schedules a check for outdated intents after a staged record has arrived. */
@@ -150,7 +150,7 @@ export class Proposals implements Tenures {
     }
     for (const [range, marks] of this.#forOlderOwner) {
       const replica = replication.replica(range)
-      if (replica?.holds !== true || !hasOlderMember() || this.#intents.catchUp(replica, marks))
+      if (replica?.hasData !== true || !hasOlderMember() || this.#intents.catchUp(replica, marks))
         this.#forOlderOwner.delete(range)
     }
     store.mesh.drafts.reportFailures()
@@ -195,7 +195,7 @@ export class Proposals implements Tenures {
     if (last === undefined) this.#expectProgress(tenure)
     drafts.current = new Proposal(drafts.nextN)
     sealed.push(proposal)
-    ;(this.#used.get(range) as { nextN: number }).nextN = drafts.nextN
+    ;(this.#actorByRange.get(range) as { nextN: number }).nextN = drafts.nextN
     const parts = this.#intents.write(range, epoch, changesIn(drafts, proposal), this.#parts.clock.now())
     tenure.intents.set(proposal, parts)
     this.#commit(tenure, proposal, parts.at(-1) as LiveRecord)
@@ -237,10 +237,10 @@ export class Proposals implements Tenures {
       const proposal = sealed[0] as Proposal
       const changes = changesIn(drafts, proposal)
       // Only the holder of a later epoch can have published these changes.
-      if (replica.applied.of(writer.actor) >= proposal.n || replica.activeCopies.brings(changes))
+      if (replica.applied.of(writer.actor) >= proposal.n || replica.activeCopies.covers(changes))
         return strict().renew(range)
-      this.#intents.publish(replica, changes, tenure.named)
-      tenure.named = replica.applied
+      this.#intents.publish(replica, changes, tenure.declaredCauses)
+      tenure.declaredCauses = replica.applied
       sealed.shift()
       store.mesh.drafts.forgetRequests(proposal)
       unstage(store, tenure.intents.get(proposal) ?? [])
@@ -253,8 +253,8 @@ export class Proposals implements Tenures {
   }
 
   #expectProgress(tenure: OpenTenure): void {
-    tenure.stallsAt = this.#parts.clock.monotonic() + this.#patienceMs
-    this.#timer.by(tenure.stallsAt)
+    tenure.stallsAt = this.#parts.clock.monotonic() + this.#stallTimeoutMs
+    this.#timer.fireBy(tenure.stallsAt)
   }
 
   /** A timeout never voids a proposal, because Raft may have accepted it. It only releases the callers that cannot wait. */
@@ -264,7 +264,7 @@ export class Proposals implements Tenures {
       const { sealed, current } = tenure.drafts
       if (sealed.length === 0) continue
       if (tenure.stallsAt > now) {
-        this.#timer.by(tenure.stallsAt)
+        this.#timer.fireBy(tenure.stallsAt)
         continue
       }
       tenure.isStalled = true

@@ -7,7 +7,7 @@
  */
 
 import type { Clock } from '../../../ports/clock.ts'
-import { defaultCopies } from '../../../protocols/replication/acknowledgements.ts'
+import { defaultAckLevel } from '../../../protocols/replication/acknowledgements.ts'
 import type { ReplicationView } from '../../../protocols/replication/replica-host.ts'
 
 /** The lease in probe intervals. A suspicion lasts at least three. A shorter lease delays calls after one lost probe. */
@@ -47,7 +47,7 @@ export class QuorumContact {
     this.#replicas = replicas
     this.#viewChangedAt = this.#clock.monotonic()
     this.#memberNodes = new Set(memberNodes)
-    this.#needsPeers = view.quorum > 1 && defaultCopies(view.roster().length) === 'majority'
+    this.#needsPeers = view.quorum > 1 && defaultAckLevel(view.roster().length) === 'majority'
     // Any live member can become a temporary replica, so the count is the same for all ranges.
     this.#hasLiveQuorum = [...view.live()].length >= view.quorum
   }

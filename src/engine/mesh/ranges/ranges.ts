@@ -13,10 +13,10 @@ import type { Clock } from '../../../ports/clock.ts'
 import type { Network } from '../../../ports/network.ts'
 import type { Random } from '../../../ports/random.ts'
 import { EpochService, type EpochServiceOptions } from '../../../protocols/consensus/epoch-client.ts'
-import { firstVotersOf, type GroupStore } from '../../../protocols/consensus/group.ts'
+import { firstVotersOf, type GroupMember } from '../../../protocols/consensus/group.ts'
 import { StrictRanges } from '../../../protocols/consensus/strict-ranges.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
-import { defaultCopies } from '../../../protocols/replication/acknowledgements.ts'
+import { defaultAckLevel } from '../../../protocols/replication/acknowledgements.ts'
 import { CatchUp } from '../../../protocols/replication/catch-up.ts'
 import type { ReplicationOptions } from '../../../protocols/replication/options.ts'
 import type { WithdrawalView } from '../../../protocols/replication/range/quorum-round.ts'
@@ -32,7 +32,7 @@ import type { Takeover } from '../../runs/takeover.ts'
 import type { OpenedStore, TaskStore } from '../../store/task-store.ts'
 import { type CommitOptions, Commits } from './commits.ts'
 import { followUpHost } from './follow-ups.ts'
-import { EndedStarts, Owners } from './owners.ts'
+import { IncarnationTracker, Owners } from './owners.ts'
 import type { Placement } from './placement/placement.ts'
 import { Proposals } from './proposals.ts'
 import { QuorumContact } from './quorum-contact.ts'
@@ -65,7 +65,7 @@ interface RangesParts {
   readonly heard: (node: string) => string | undefined
   readonly exchangeViews: (store: string) => void
   readonly lacks: (node: string, capability: Capability) => boolean
-  readonly lookAtClock: () => void
+  readonly detectClockJump: () => void
   readonly askForVoters: () => void
   /** Whether runs may start. The clock must have been compared, and the live members must not reject this node. */
   readonly mayBegin: () => boolean
@@ -87,7 +87,7 @@ export class Ranges {
   readonly #parts: RangesParts
   readonly #started: OpenedStore
   readonly #gone: GoneSince
-  readonly #endedStarts: EndedStarts
+  readonly #incarnations: IncarnationTracker
   #replication: Replication | undefined
   readonly #catchUp = new CatchUp()
   #commits: Commits | undefined
@@ -98,21 +98,21 @@ export class Ranges {
   /** The node of each member, cached because every message needs this lookup. */
   #nodes: ReadonlyMap<string, string> = new Map()
   /** Nodes known to run Raft. Version 0.1.0 closes the connection on a Raft message, before it can receive its rejection. */
-  readonly #inGroup = new Set<string>()
+  readonly #raftNodes = new Set<string>()
   readonly #earliestTimer: EarliestTimer
   #sweepAt = 0
   #isStopped = false
-  #isAside = false
+  #isSteppedDown = false
 
   constructor(parts: RangesParts, options: RangesOptions, started: OpenedStore) {
     this.#parts = parts
     this.#options = options
     this.#started = started
-    const { clock, network, store, lookAtClock, events, requestTurnEnd } = parts
+    const { clock, network, store, detectClockJump, events, requestTurnEnd } = parts
     const { meta, actor } = store.identity
     const nodeOf = (id: string): string | undefined => this.#nodes.get(id)
     this.#gone = new GoneSince(parts.isRemoved)
-    this.#endedStarts = new EndedStarts(Buffer.from(actor.startId).toString('hex'))
+    this.#incarnations = new IncarnationTracker(Buffer.from(actor.startId).toString('hex'))
     const { goneRetireMs } = options.replication
     this.contact = new QuorumContact(clock, { probeMs: parts.probeMs, goneRetireMs })
     this.owners = new Owners(
@@ -122,11 +122,11 @@ export class Ranges {
         ranges: meta.ranges,
         actors: store.actors,
         contact: this.contact,
-        endedStarts: this.#endedStarts,
+        incarnations: this.#incarnations,
         replication: () => this.#replication,
         strict: () => this.#strict,
         nodeOf,
-        lookAtClock,
+        detectClockJump: detectClockJump,
         isOlder: node => this.#parts.lacks(node, 'strict-commit'),
         changed: (range, owns) => {
           events.record({ type: 'ownership', range, owns })
@@ -166,12 +166,12 @@ export class Ranges {
     const { clock, requestTurnEnd } = this.#parts
     this.#view = view
     this.#nodes = new Map(view.stores.map(({ store, node }) => [store, node]))
-    this.#endedStarts.update(view)
+    this.#incarnations.update(view)
     this.#gone.update(view, clock.now())
     this.owners.viewChanged()
     if (this.#replication === undefined) {
       if (!Number.isFinite(quorum)) return
-      this.#begin(isFounder)
+      this.#startReplication(isFounder)
     }
     const members = replicationView(view, placement, quorum, this.#gone)
     this.contact.viewChanged(members, this.#nodes.values(), view.replicas)
@@ -182,7 +182,7 @@ export class Ranges {
     requestTurnEnd()
   }
 
-  #begin(isFounder: boolean): void {
+  #startReplication(isFounder: boolean): void {
     const { clock, random, store, takeover, scheduleCalls, events } = this.#parts
     const { exchangeViews, mayBegin, founders, requestTurnEnd, failed } = this.#parts
     const { states, withRecords } = this.#started
@@ -225,7 +225,7 @@ export class Ranges {
         copies: () => this.#view?.replicas ?? 0,
         firstVoters: () => firstVotersOf(founders()),
         send: (to, bytes) => {
-          if (!this.#inGroup.has(this.#nodeOf(to))) return
+          if (!this.#raftNodes.has(this.#nodeOf(to))) return
           this.transport.send(to, { type: 'group', range: 0, bytes })
           requestTurnEnd()
         },
@@ -237,8 +237,8 @@ export class Ranges {
       store,
       replication,
       ownsTask,
-      copies: () => defaultCopies(this.#view?.stores.length ?? 0),
-      waits: () => this.#arm(),
+      copies: () => defaultAckLevel(this.#view?.stores.length ?? 0),
+      deadlineChanged: () => this.#arm(),
       requestTurnEnd,
     })
     const proposals = new Proposals(
@@ -261,7 +261,7 @@ export class Ranges {
       tenures: proposals,
       rangeCount: store.identity.meta.ranges,
       owns: range => owners.owns(range),
-      missed: () => this.#missed(),
+      missed: () => this.#missingVoters(),
       seesAll: () => this.#view?.stores.every(({ state }) => state === 'live') === true,
       askForVoters: this.#parts.askForVoters,
       requestTurnEnd,
@@ -274,7 +274,7 @@ export class Ranges {
     epochs.group.wake()
     store.sink = replication
     store.requests.isLost = dot => replication.replica(dot.range)?.orphans.isLost(dot) === true
-    replication.stepDown(this.#isAside)
+    replication.stepDown(this.#isSteppedDown)
     this.#arm()
   }
 
@@ -295,15 +295,15 @@ export class Ranges {
   }
 
   /** Records the Raft voters that a node reported. `known` is undefined if the node's version has no Raft. */
-  toldVoters(node: string, known: KnownVoters | null | undefined): void {
+  learnVoters(node: string, known: KnownVoters | null | undefined): void {
     if (known) this.#epochs?.group.learn(known)
     this.#setInGroup(node, known !== undefined)
   }
 
   #setInGroup(node: string, isIn: boolean): void {
-    if (isIn === this.#inGroup.has(node)) return
-    if (isIn) this.#inGroup.add(node)
-    else this.#inGroup.delete(node)
+    if (isIn === this.#raftNodes.has(node)) return
+    if (isIn) this.#raftNodes.add(node)
+    else this.#raftNodes.delete(node)
     this.#epochs?.viewChanged()
     this.#parts.requestTurnEnd()
   }
@@ -314,18 +314,18 @@ export class Ranges {
   }
 
   /** Returns the candidates for the Raft group. Members are excluded while they are `gone`. */
-  #groupStores(): readonly GroupStore[] {
+  #groupStores(): readonly GroupMember[] {
     const self = this.#parts.network.self
-    const there = this.#view?.stores.filter(({ state }) => state !== 'gone') ?? []
-    return there.map(({ store, node, state }) => ({
+    const candidates = this.#view?.stores.filter(({ state }) => state !== 'gone') ?? []
+    return candidates.map(({ store, node, state }) => ({
       store,
-      isLive: state === 'live' && (node === self || this.#inGroup.has(node)),
+      isLive: state === 'live' && (node === self || this.#raftNodes.has(node)),
     }))
   }
 
   /** Returns the unreachable voters if the Raft group has lost its quorum. */
-  #missed(): readonly string[] {
-    return this.#epochs?.group.missed?.away.map(id => this.#nodeOf(id)) ?? []
+  #missingVoters(): readonly string[] {
+    return this.#epochs?.group.missingQuorum?.away.map(id => this.#nodeOf(id)) ?? []
   }
 
   #nodeOf(id: string): string {
@@ -340,14 +340,14 @@ export class Ranges {
     return {
       voters: group.voters.map(id => this.#nodeOf(id)),
       leader: leader === undefined ? null : this.#nodeOf(leader),
-      missed: this.#missed(),
+      missed: this.#missingVoters(),
     }
   }
 
   /** Recreates the Raft group on this member after a loss of quorum. Returns the unreachable former voters. */
   async recover(): Promise<readonly string[]> {
     const group = this.#epochs?.group
-    const { away = [], left = [] } = group?.missed ?? {}
+    const { away = [], left = [] } = group?.missingQuorum ?? {}
     if (group === undefined || away.length === 0)
       throw new CarillonError(
         'CONFLICT',
@@ -360,13 +360,13 @@ export class Ranges {
         `Run the recovery on ${others.join(' or ')}, which has newer data about at-most-once and exactly-once tasks.`,
       )
     const missed = away.map(id => this.#nodeOf(id))
-    await group.renew()
+    await group.recover()
     this.#parts.requestTurnEnd()
     return missed
   }
 
   frame(node: string, plane: 'replication' | 'bulk', frame: Uint8Array): void {
-    this.owners.noticeSleep()
+    this.owners.detectSuspension()
     this.transport.frame(node, plane, frame)
     this.#parts.requestTurnEnd()
   }
@@ -392,7 +392,7 @@ export class Ranges {
       // An attempt of another node can be lost without an event.
       takeover.watched > 0 ? now + tickMs : Number.POSITIVE_INFINITY,
     )
-    this.#earliestTimer.by(Math.max(now, dueAt))
+    this.#earliestTimer.fireBy(Math.max(now, dueAt))
   }
 
   #tick(): void {
@@ -405,7 +405,7 @@ export class Ranges {
       this.#sweepAt = wholeSecondWithin(SWEEP_MS, now)
       store.mesh.sweepEnded(clock.now())
     }
-    store.mesh.applyOld()
+    store.mesh.applyOverdue()
     this.#arm()
   }
 
@@ -413,27 +413,27 @@ export class Ranges {
    * Hands over all owned ranges, so that the next owners need not wait for failure detection. Gives up after `limitMs`.
    */
   handOver(limitMs: number): Promise<void> {
-    return this.#until(limitMs, () => this.#replication?.handOver() !== true)
+    return this.#waitUntil(limitMs, () => this.#replication?.handOver() !== true)
   }
 
   /**
    * Waits at shutdown until local writes have reached a write quorum, with a timeout. Ranges that were not handed over
    * are offered again, because this node starts no more runs.
    */
-  async keep(limitMs: number): Promise<void> {
+  async awaitReplication(limitMs: number): Promise<void> {
     const isDecided = (): boolean => this.#proposals?.isBusy !== true && !this.#parts.strictRuns.inbox.isBusy
-    await this.#until(LAST_COMMIT_MS, () => isDecided() && this.#strict?.isCommitting !== true)
+    await this.#waitUntil(LAST_COMMIT_MS, () => isDecided() && this.#strict?.isCommitting !== true)
     // Outcomes that are still not committed become reports for the next holder.
     this.#strict?.resign()
-    await this.#until(LAST_COMMIT_MS, isDecided)
-    return this.#until(limitMs, () => {
+    await this.#waitUntil(LAST_COMMIT_MS, isDecided)
+    return this.#waitUntil(limitMs, () => {
       if (this.#replication?.isReplicated !== false) return true
       this.#replication.handOver()
       return false
     })
   }
 
-  #until(forMs: number, isDone: () => boolean): Promise<void> {
+  #waitUntil(forMs: number, isDone: () => boolean): Promise<void> {
     return waitUntil(this.#parts.clock, isDone, { pauseMs: this.#options.replication.tickMs / 4, forMs })
   }
 
@@ -447,9 +447,9 @@ export class Ranges {
   }
 
   /** Gives up ownership while the local clock is wrong, or becomes eligible again. */
-  stepDown(isAside: boolean): void {
-    this.#isAside = isAside
-    this.#replication?.stepDown(isAside)
+  stepDown(isSteppedDown: boolean): void {
+    this.#isSteppedDown = isSteppedDown
+    this.#replication?.stepDown(isSteppedDown)
     this.#parts.requestTurnEnd()
   }
 
@@ -461,13 +461,13 @@ export class Ranges {
   }
 
   /** The number of ranges for which this member stores data. */
-  get holding(): number {
-    return this.#sum(({ holds }) => (holds ? 1 : 0))
+  get storedRangeCount(): number {
+    return this.#sum(({ hasData: holds }) => (holds ? 1 : 0))
   }
 
   /** The number of incoming and outgoing range copies in progress. */
   get copying(): number {
-    return this.#sum(({ activeCopies }) => activeCopies.underWay)
+    return this.#sum(({ activeCopies }) => activeCopies.inFlight)
   }
 
   /** The number of ranges that still lack changes from before this node started. */
@@ -494,7 +494,7 @@ export class Ranges {
 
   inspect(range: number): Promise<RangeInspection> {
     const list = this.#replication?.replica(range)?.list ?? []
-    return inspected(this.#parts.store, range, this.owners.owns(range), list)
+    return inspectRange(this.#parts.store, range, this.owners.owns(range), list)
   }
 }
 
@@ -581,7 +581,7 @@ export interface RangeInspection {
 const PAGE = 500
 
 /** `list` is the range's replica set. */
-async function inspected(
+async function inspectRange(
   store: TaskStore<LiveRun>,
   range: number,
   owns: boolean,
@@ -597,7 +597,7 @@ async function inspected(
       // Finished runs are left out, because each replica prunes them at a different time.
       if (record === undefined) continue
       records.set(id, store.mesh.canonical(record, true))
-      if (owns && record.runs.some(waitsForTurn)) waiting.add(id)
+      if (owns && record.runs.some(isRequeued)) waiting.add(id)
     }
     more = !isLast
   }
@@ -605,6 +605,6 @@ async function inspected(
 }
 
 /** A quarantined run may have no attempts, if it was merely due on a node that died. */
-function waitsForTurn({ state, attempt, precaution }: LiveRun): boolean {
+function isRequeued({ state, attempt, precaution }: LiveRun): boolean {
   return state === 'queued' && (attempt > 0 || precaution === 'alone')
 }

@@ -10,7 +10,7 @@ import { FrameReader, FrameWriter, isBulk } from '../../../protocols/replication
 import type { ReplicationMessage } from '../../../protocols/replication/messages.ts'
 import type { ActorNames } from '../../../protocols/replication/state-codec.ts'
 
-type Ordered = 'replication' | 'bulk'
+type ReplicationChannel = 'replication' | 'bulk'
 
 export interface TransportHost {
   /** Returns the mesh ID as 32 hex digits, or undefined before this node has joined. */
@@ -26,25 +26,25 @@ export interface TransportHost {
  * The send buffer limit per peer and channel. A higher value absorbs longer bursts but uses more memory when a peer is
  * slow.
  */
-const WAITING_BYTES_MAX = 16 * 1024 * 1024
+const SEND_BUFFER_BYTES_MAX = 16 * 1024 * 1024
 
-class PlaneQueue {
-  readonly plane: Ordered
+class ChannelQueue {
+  readonly channel: ReplicationChannel
   readonly writer: FrameWriter
   readonly reader: FrameReader
   readonly waiting: Uint8Array[] = []
   bytes = 0
 
-  constructor(plane: Ordered, mesh: string, names: ActorNames, bytesMax: number) {
-    this.plane = plane
+  constructor(channel: ReplicationChannel, mesh: string, names: ActorNames, bytesMax: number) {
+    this.channel = channel
     this.writer = new FrameWriter(mesh, names, bytesMax)
     this.reader = new FrameReader(mesh, names)
   }
 }
 
 interface PeerQueues {
-  readonly replication: PlaneQueue
-  readonly bulk: PlaneQueue
+  readonly replication: ChannelQueue
+  readonly bulk: ChannelQueue
 }
 
 export class Transport {
@@ -54,7 +54,7 @@ export class Transport {
   /** The queues of each node. They are created on first use and dropped with the connection. */
   readonly #peers = new Map<string, PeerQueues>()
   readonly #connected = new Set<string>()
-  readonly #touched = new Map<PlaneQueue, string>()
+  readonly #touched = new Map<ChannelQueue, string>()
   /** The number of messages dropped because a send buffer was full. */
   dropped = 0
 
@@ -84,7 +84,7 @@ export class Transport {
     const peer = node === undefined ? undefined : this.#peer(node)
     if (node === undefined || peer === undefined) return
     const queue = isBulk(message) ? peer.bulk : peer.replication
-    if (queue.bytes > WAITING_BYTES_MAX) {
+    if (queue.bytes > SEND_BUFFER_BYTES_MAX) {
       this.dropped++
       return
     }
@@ -104,18 +104,18 @@ export class Transport {
     this.#touched.clear()
   }
 
-  drained(node: string, plane: Ordered): void {
+  drained(node: string, channel: ReplicationChannel): void {
     const peer = this.#peers.get(node)
-    if (peer !== undefined) this.#pump(node, peer[plane])
+    if (peer !== undefined) this.#pump(node, peer[channel])
   }
 
-  frame(node: string, plane: Ordered, frame: Uint8Array): void {
+  frame(node: string, channel: ReplicationChannel, frame: Uint8Array): void {
     const store = this.#host.heard(node)
     const peer = this.#peer(node)
     if (store === undefined || peer === undefined) return
     let messages: ReplicationMessage[]
     try {
-      messages = peer[plane].reader.read(frame)
+      messages = peer[channel].reader.read(frame)
     } catch (error) {
       if (!(error instanceof CorruptBytes)) throw error
       // Later frames depend on this frame, so reconnect to reset the decoder.
@@ -125,11 +125,11 @@ export class Transport {
     for (const message of messages) this.#host.received(store, message)
   }
 
-  #pump(node: string, { plane, waiting }: PlaneQueue): void {
-    const queue = this.#peers.get(node)?.[plane]
+  #pump(node: string, { channel, waiting }: ChannelQueue): void {
+    const queue = this.#peers.get(node)?.[channel]
     if (queue?.waiting !== waiting) return
     let sent = 0
-    while (sent < waiting.length && this.#network.send(node, plane, waiting[sent] as Uint8Array)) {
+    while (sent < waiting.length && this.#network.send(node, channel, waiting[sent] as Uint8Array)) {
       queue.bytes -= (waiting[sent] as Uint8Array).length
       sent++
     }
@@ -141,8 +141,8 @@ export class Transport {
     const mesh = this.#host.meshId()
     if (known !== undefined || mesh === undefined || !this.#connected.has(node)) return known
     const { frameBytesMax } = this.#network
-    const queue = (plane: Ordered): PlaneQueue =>
-      new PlaneQueue(plane, mesh, this.#names, frameBytesMax[plane])
+    const queue = (channel: ReplicationChannel): ChannelQueue =>
+      new ChannelQueue(channel, mesh, this.#names, frameBytesMax[channel])
     const peer = { replication: queue('replication'), bulk: queue('bulk') }
     this.#peers.set(node, peer)
     return peer

@@ -1,21 +1,26 @@
 /** Reasons that can accompany any finding: a freeze, a pause, a daylight saving transition, clock skew, or changed workflow steps. */
 
 import { iso } from '../../../lib/text.ts'
-import { frozenText, unheardText, wasFrozenText, wasHeldBy } from '../../../model/task/freeze.ts'
-import { exactLength } from '../../../model/task/schedule/duration.ts'
+import {
+  freezeUnknownText,
+  frozenText,
+  wasDelayedByFreeze,
+  wasFrozenText,
+} from '../../../model/task/freeze.ts'
+import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import type { Schedule } from '../../../model/task/schedule/schedule.ts'
 import { zoneOf } from '../../../model/task/schedule/zone.ts'
 import { namesText } from '../../../model/task/steps/notes.ts'
 import type { Reason, RunView, StatusView } from '../../../model/task/views.ts'
 import type { FreezeCalls } from '../../../model/wire/calls.ts'
-import { CLOCKS_APART_MS } from '../../../ports/clock.ts'
+import { CLOCK_SKEW_TOLERANCE_MS } from '../../../ports/clock.ts'
 import { type Facts, type Finding, pausedText } from './finding.ts'
 
 /** A daylight saving transition is mentioned if it is at most this far from the occurrence. */
 const NEAR_MS = 12 * 3_600_000
 const MINUTE_MS = 60_000
 /** Maximum steps that a reason lists by name. */
-const NAMED_MAX = 5
+const LISTED_STEPS_MAX = 5
 
 /** A freeze takes the place of the reasons that would blame workers or nodes. */
 export function withFreeze(
@@ -27,7 +32,7 @@ export function withFreeze(
   const without = (...codes: string[]): Reason[] => reasons.filter(({ code }) => !codes.includes(code))
   if (waitsForWord && (verdict === 'waiting' || verdict === 'will-run'))
     return [
-      { code: 'frozen', text: unheardText('the node responsible for the task') },
+      { code: 'frozen', text: freezeUnknownText('the node responsible for the task') },
       ...without('busy', 'not-reached'),
     ]
   if (view !== undefined && (verdict === 'waiting' || (verdict === 'will-run' && at < view.until))) {
@@ -36,7 +41,7 @@ export function withFreeze(
     return [{ code: 'frozen', text }, ...without('busy', 'not-reached')]
   }
   const isLate = reasons.some(({ code }) => code === 'late')
-  if (!isLate || !wasHeldBy(latest, at, run?.startedAt ?? 0)) return reasons
+  if (!isLate || !wasDelayedByFreeze(latest, at, run?.startedAt ?? 0)) return reasons
   const text = `The run started late: ${wasFrozenText(latest)} from ${iso(latest.since)} until ${iso(latest.until)}.`
   return [...without('late'), { code: 'frozen', text }]
 }
@@ -54,14 +59,14 @@ export function circumstances(
   for (const { node, skewMs } of status.mesh?.stores ?? []) {
     if (
       skewMs === null ||
-      Math.abs(skewMs) < CLOCKS_APART_MS ||
+      Math.abs(skewMs) < CLOCK_SKEW_TOLERANCE_MS ||
       (run?.node !== undefined && run.node !== node)
     )
       continue
     const way = skewMs > 0 ? 'ahead of' : 'behind'
     reasons.push({
       code: 'clock',
-      text: `The clock of node ${nameOf(node)} is ${exactLength(Math.abs(skewMs))} ${way} the node responsible for the task.`,
+      text: `The clock of node ${nameOf(node)} is ${formatExactDuration(Math.abs(skewMs))} ${way} the node responsible for the task.`,
     })
   }
   return reasons
@@ -91,11 +96,11 @@ function dstReason(schedule: Schedule, at: number): Reason | undefined {
 /**
  * Lists completed steps that the handler no longer calls. A blocked run already reports these steps in its own reason.
  */
-export function unaskedReason(view: RunView | null): Reason[] {
+export function removedStepsReason(view: RunView | null): Reason[] {
   const names = (view?.held === undefined ? (view?.steps ?? []) : []).flatMap(step =>
     step.unasked === true ? step.name : [],
   )
   if (names.length === 0) return []
-  const text = `The run had completed ${namesText({ left: names.slice(0, NAMED_MAX), count: names.length })}, which the handler no longer calls. The run was resumed with ignoreStepChanges.`
+  const text = `The run had completed ${namesText({ left: names.slice(0, LISTED_STEPS_MAX), count: names.length })}, which the handler no longer calls. The run was resumed with ignoreStepChanges.`
   return [{ code: 'unasked', text }]
 }

@@ -3,41 +3,45 @@
 import { iso, type NodeNamer } from '../../../lib/text.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import { PRECISION_MS } from '../../../model/task/policy.ts'
-import { exactLength } from '../../../model/task/schedule/duration.ts'
+import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import type { AttemptView, Reason } from '../../../model/task/views.ts'
-import type { PastRun } from '../../store/history/past-run.ts'
-import { type Facts, type Finding, found, whereText } from './finding.ts'
+import type { HistoryRun } from '../../store/history/past-run.ts'
+import { createFinding, type Facts, type Finding, whereText } from './finding.ts'
 
 /** `returned` is the first attempt that a shutdown interrupted, if any. */
 export function explainEndedRun(
-  { ended }: PastRun,
+  { ended }: HistoryRun,
   attempts: readonly AttemptView[],
   { definition, nameOf }: Facts,
   returned: AttemptView | undefined,
 ): Finding {
   const { run } = ended
   const error = messageOf(run.body)
-  const entered = attempts.filter(({ startedAt }) => startedAt !== null)
+  const startedAttempts = attempts.filter(({ startedAt }) => startedAt !== null)
   switch (run.state) {
     case 'skipped':
       if ((skippedFrom(run.body) ?? jsonOf(run.body).code) !== undefined) return explainSkipped(ended)
-      return found(
+      return createFinding(
         'did-not-run',
         'overlap',
         error ?? 'The overlap policy skipped this run because the previous run had not finished.',
       )
     case 'missed':
-      return found('did-not-run', 'misfire', error ?? missedText(definition))
+      return createFinding('did-not-run', 'misfire', error ?? missedText(definition))
     case 'cancelled':
       return run.startedAt === 0
-        ? found(
+        ? createFinding(
             'did-not-run',
             'cancelled',
             `The run was cancelled at ${iso(run.endedAt)}, before it started.`,
           )
-        : found('ran', 'cancelled', `The run was cancelled at ${iso(run.endedAt)}, while it was running.`)
+        : createFinding(
+            'ran',
+            'cancelled',
+            `The run was cancelled at ${iso(run.endedAt)}, while it was running.`,
+          )
     case 'unknown':
-      return found(
+      return createFinding(
         'unknown',
         'lost',
         `An attempt started, but its outcome is unknown: ${error ?? 'the worker disconnected.'}`,
@@ -51,24 +55,28 @@ export function explainEndedRun(
       const reasons: Reason[] = [
         { code: run.state, text: `The run ${how} at ${iso(run.endedAt)}${tries}${why}` },
       ]
-      for (const { end, attempt, worker, node, error: why } of entered.slice(0, -1))
+      for (const { end, attempt, worker, node, error: why } of startedAttempts.slice(0, -1))
         reasons.push({
           code: end === 'lost' ? 'attempt-lost' : 'attempt-failed',
           text: `Attempt ${attempt} on ${whereText({ node, worker }, nameOf)} ${end === 'lost' ? 'was lost' : 'failed'}${why === undefined ? '.' : `: ${why}`}`,
         })
-      if (entered.some(({ end }) => end === 'lost' || end === 'open'))
+      if (startedAttempts.some(({ end }) => end === 'lost' || end === 'open'))
         reasons.push({
           code: 'ran-twice',
           text: 'The handler may have done its work more than once, because an attempt was lost before its result was stored.',
         })
-      const late = lateReason(run, returned === undefined ? entered : [returned, ...entered], definition)
+      const late = lateReason(
+        run,
+        returned === undefined ? startedAttempts : [returned, ...startedAttempts],
+        definition,
+      )
       return { verdict: 'ran', reasons: late === undefined ? reasons : [...reasons, late] }
     }
   }
 }
 
 /** Explains an attempt that a shutdown interrupted. It does not count, so the next attempt reuses its number. */
-export function returnedReason({ startedAt, endedAt, ...where }: AttemptView, nameOf: NodeNamer): Reason {
+export function requeuedReason({ startedAt, endedAt, ...where }: AttemptView, nameOf: NodeNamer): Reason {
   return {
     code: 'attempt-returned',
     text: `The run started at ${iso(startedAt ?? 0)} on ${whereText(where, nameOf)}, which shut down at ${iso(endedAt ?? 0)} before the run finished. The run was requeued without using up an attempt.`,
@@ -76,11 +84,11 @@ export function returnedReason({ startedAt, endedAt, ...where }: AttemptView, na
 }
 
 function lateReason(
-  run: PastRun['ended']['run'],
-  entered: readonly AttemptView[],
+  run: HistoryRun['ended']['run'],
+  startedAttempts: readonly AttemptView[],
   { policy, madeAt }: Definition,
 ): Reason | undefined {
-  const [first] = entered
+  const [first] = startedAttempts
   // Lateness is unknown if the first attempt was not recorded.
   if (run.attempt > 1 && first?.attempt !== 1) return undefined
   const startedAt = first?.startedAt ?? run.startedAt
@@ -89,22 +97,22 @@ function lateReason(
     return undefined
   return {
     code: 'late',
-    text: `The run started ${exactLength(lateMs)} after ${run.instant < madeAt ? 'the task was created' : 'its scheduled time'}. Possible causes: ${policy.inOrder === true ? 'earlier tasks were ahead in the queue, ' : ''}no worker was free, or no node could start it.`,
+    text: `The run started ${formatExactDuration(lateMs)} after ${run.instant < madeAt ? 'the task was created' : 'its scheduled time'}. Possible causes: ${policy.inOrder === true ? 'earlier tasks were ahead in the queue, ' : ''}no worker was free, or no node could start it.`,
   }
 }
 
 /** Explains occurrences that were skipped by a pause, the misfire policy, a calendar or an operator. */
-export function explainSkipped({ run }: PastRun['ended']): Finding {
+export function explainSkipped({ run }: HistoryRun['ended']): Finding {
   const { code = run.state === 'skipped' ? 'paused' : 'misfire' } = jsonOf(run.body)
-  return found('did-not-run', String(code), messageOf(run.body) ?? '')
+  return createFinding('did-not-run', String(code), messageOf(run.body) ?? '')
 }
 
 function missedText({ policy }: Definition): string {
-  return `No node could start the run within ${exactLength(policy.misfire.afterMs)} of its scheduled time, or before the next occurrence. The misfire policy is "${policy.misfire.kind}".`
+  return `No node could start the run within ${formatExactDuration(policy.misfire.afterMs)} of its scheduled time, or before the next occurrence. The misfire policy is "${policy.misfire.kind}".`
 }
 
 /** Adds the run's error to its last attempt, if the attempt has no error of its own. */
-export function withError(attempt: AttemptView, ended: PastRun | undefined): AttemptView {
+export function withError(attempt: AttemptView, ended: HistoryRun | undefined): AttemptView {
   const { run } = ended?.ended ?? {}
   const isLast = run !== undefined && run.state !== 'completed' && run.attempt === attempt.attempt
   const error = attempt.error ?? (isLast ? messageOf(run.body) : undefined)

@@ -5,14 +5,14 @@ import { missingCalendar } from '../../../model/task/schedule/calendars/names.ts
 import { recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
 import type { Reason, Verdict } from '../../../model/task/views.ts'
-import { doneUpTo } from '../../runs/exceptions.ts'
+import { lastProcessedAt } from '../../runs/exceptions.ts'
 import type { Facts } from './finding.ts'
 
 /** The maximum number of occurrences searched for the original time of a moved occurrence. */
-const TRIED_MAX = 500
+const SEARCHED_OCCURRENCES_MAX = 500
 
 /** Returns a reason if the task is waiting for a calendar. */
-export function missingReason({ definition, exceptions }: Facts): Reason | undefined {
+export function missingCalendarReason({ definition, exceptions }: Facts): Reason | undefined {
   if (!definition.hasExtendedSchedule || exceptions.of(definition) !== undefined) return undefined
   const known = exceptions.calendars.known()
   const name = known && missingCalendar(definition.schedule as RecurringSchedule, known)
@@ -24,10 +24,10 @@ export function missingReason({ definition, exceptions }: Facts): Reason | undef
 }
 
 /** Returns a reason if a calendar or a skip excludes the time. */
-export function leftOutReason({ at, definition, exceptions }: Facts): Reason | undefined {
-  const made = definition.hasExtendedSchedule ? exceptions.of(definition) : undefined
-  const against = made?.against(at)
-  if (made === undefined || against === undefined) return undefined
+export function excludedReason({ at, definition, exceptions }: Facts): Reason | undefined {
+  const rules = definition.hasExtendedSchedule ? exceptions.of(definition) : undefined
+  const against = rules?.exclusionAt(at)
+  if (rules === undefined || against === undefined) return undefined
   const { code, text } = against
   if (code === 'skip')
     return {
@@ -36,7 +36,7 @@ export function leftOutReason({ at, definition, exceptions }: Facts): Reason | u
     }
   const schedule = definition.schedule as RecurringSchedule
   const isOwn = recurrenceOf(schedule, definition.id).next(at - 1) === at
-  const moved = isOwn ? made.movedTo(at) : undefined
+  const moved = isOwn ? rules.movedTo(at) : undefined
   return {
     code,
     text:
@@ -48,30 +48,30 @@ export function leftOutReason({ at, definition, exceptions }: Facts): Reason | u
 
 /** Returns additional reasons if a calendar moved the occurrence or is delaying its catch-up run. */
 export function exceptionReasons(
-  asked: Facts,
+  facts: Facts,
   finding: { readonly verdict: Verdict; readonly reasons: readonly Reason[] },
 ): Reason[] {
-  const { at, now, definition, record, exceptions } = asked
+  const { at, now, definition, record, exceptions } = facts
   if (!definition.hasExtendedSchedule) return []
-  const made = exceptions.of(definition)
-  if (made === undefined)
-    return finding.reasons.some(({ code }) => code === 'no-calendar') ? [] : [missingReason(asked)!]
+  const rules = exceptions.of(definition)
+  if (rules === undefined)
+    return finding.reasons.some(({ code }) => code === 'no-calendar') ? [] : [missingCalendarReason(facts)!]
   const reasons: Reason[] = []
   const schedule = definition.schedule as RecurringSchedule
   const own = recurrenceOf(schedule, definition.id)
-  if (schedule.otherwise !== undefined && own.next(at - 1) !== at && made.unskipped().next(at - 1) === at) {
-    let from = own.next(schedule.otherwise === 'next' ? made.closedSince(at) : at)
-    for (let n = 0; from !== undefined && n < TRIED_MAX && made.movedTo(from) !== at; n++)
+  if (schedule.otherwise !== undefined && own.next(at - 1) !== at && rules.unskipped().next(at - 1) === at) {
+    let from = own.next(schedule.otherwise === 'next' ? rules.closedSince(at) : at)
+    for (let n = 0; from !== undefined && n < SEARCHED_OCCURRENCES_MAX && rules.movedTo(from) !== at; n++)
       from = own.next(from)
-    const why = from !== undefined && made.movedTo(from) === at ? made.against(from) : undefined
+    const why = from !== undefined && rules.movedTo(from) === at ? rules.exclusionAt(from) : undefined
     if (why !== undefined)
       reasons.push({
         code: 'moved',
         text: `The occurrence was moved here from ${iso(from!)}, which is excluded: ${why.text}.`,
       })
   }
-  const isOwed = record !== undefined && finding.verdict === 'waiting' && at > doneUpTo(record)
-  const closed = isOwed ? made.against(now) : undefined
+  const isPending = record !== undefined && finding.verdict === 'waiting' && at > lastProcessedAt(record)
+  const closed = isPending ? rules.exclusionAt(now) : undefined
   if (closed?.code === 'calendar')
     reasons.push({
       code: 'calendar',

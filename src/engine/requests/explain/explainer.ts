@@ -13,7 +13,7 @@ import { Jitter } from '../../../model/task/schedule/jitter.ts'
 import { recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import type { Explanation, Reason, StatusView } from '../../../model/task/views.ts'
-import { awaitedOf } from '../../../model/task/when.ts'
+import { dependencyIdsOf } from '../../../model/task/when.ts'
 import type { FreezeCalls } from '../../../model/wire/calls.ts'
 import type { RecordedEvent } from '../../events/event-types.ts'
 import type { Events } from '../../events/events.ts'
@@ -21,22 +21,22 @@ import type { TaskExceptions } from '../../runs/exceptions.ts'
 import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
 import { runView, stateOf } from '../../runs/views.ts'
 import { ATTEMPTS_MAX } from '../../store/history/attempt-notes.ts'
-import type { PastRun } from '../../store/history/past-run.ts'
+import type { HistoryRun } from '../../store/history/past-run.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { hasCalendars } from '../calendars.ts'
-import { type HistoryQueries, isCounted, type NotedRuns } from '../history.ts'
+import { type AttemptHistory, type HistoryQueries, isCounted } from '../history.ts'
 import { notFound } from '../queries.ts'
-import { circumstances, unaskedReason, withFreeze } from './circumstances.ts'
-import { explainEndedRun, returnedReason, withError } from './ended-run.ts'
+import { circumstances, removedStepsReason, withFreeze } from './circumstances.ts'
+import { explainEndedRun, requeuedReason, withError } from './ended-run.ts'
 import { exceptionReasons } from './exceptions.ts'
-import { type Facts, found, pausedText } from './finding.ts'
+import { createFinding, type Facts, pausedText } from './finding.ts'
 import { explainFutureOccurrence, explainPastOccurrence } from './occurrence.ts'
 import { explainOpenRun } from './open-run.ts'
 
 interface ExplainerParts {
   readonly store: TaskStore<LiveRun>
   readonly history: HistoryQueries
-  readonly noted: NotedRuns
+  readonly noted: AttemptHistory
   readonly events: Events
   readonly now: () => number
   readonly status: () => StatusView
@@ -51,10 +51,10 @@ interface ExplainerParts {
   readonly waitReasons: (id: string, all: readonly string[]) => Promise<readonly Reason[]>
 }
 
-const PAST_MAX = 1000
+const HISTORY_RUNS_MAX = 1000
 /** A run that started within this delay cannot have involved a takeover. */
 const TAKEOVER_MS = 1000
-const NOT_ALL_YET: Reason = {
+const INCOMPLETE_ATTEMPTS: Reason = {
   code: 'not-all-yet',
   text: 'The list of attempts may be incomplete, because a node that recorded them did not respond.',
 }
@@ -62,7 +62,7 @@ const NOT_ALL_YET: Reason = {
 export class Explainer {
   readonly #parts: ExplainerParts
   /** For each handler without a worker, the time since which its runs have been waiting. */
-  readonly #missing = new Map<string, number>()
+  readonly #noWorkerSince = new Map<string, number>()
 
   constructor(parts: ExplainerParts) {
     this.#parts = parts
@@ -71,36 +71,36 @@ export class Explainer {
 
   #read(event: RecordedEvent): void {
     if (event.type !== 'no-worker') return
-    if (event.waiting === 0) this.#missing.delete(event.name)
-    else if (!this.#missing.has(event.name)) this.#missing.set(event.name, this.#parts.now())
+    if (event.waiting === 0) this.#noWorkerSince.delete(event.name)
+    else if (!this.#noWorkerSince.has(event.name)) this.#noWorkerSince.set(event.name, this.#parts.now())
   }
 
   /** Rejects with NOT_FOUND if the task has neither a record nor any history. */
   async explain(id: string, given: number | undefined): Promise<Explanation> {
     const { store, history, now } = this.#parts
-    const named = parseRunId(id)
-    const taskId = named?.taskId ?? id
+    const parsedRunId = parseRunId(id)
+    const taskId = parsedRunId?.taskId ?? id
     const [stored] = await store.loadStored([taskId])
     const record = stored && store.visible(stored)
-    const all = await history.pastOf(taskId, PAST_MAX)
+    const all = await history.entriesOf(taskId, HISTORY_RUNS_MAX)
     // The task may have been recreated. A run ID selects the generation and definition that the run belonged to.
-    const meant =
-      named === undefined || given !== undefined
+    const requestedRun =
+      parsedRunId === undefined || given !== undefined
         ? undefined
         : all.find(({ ended }) => runIdOfPast(ended) === id)
-    const life = meant?.ended.life ?? record?.life ?? all[0]?.ended.life
+    const life = requestedRun?.ended.life ?? record?.life ?? all[0]?.ended.life
     const past = all.filter(({ ended }) => ended.life === life)
     const definition =
-      meant?.ended.task?.definition ??
+      requestedRun?.ended.task?.definition ??
       record?.definition ??
       past.find(({ ended }) => ended.task !== undefined)?.ended.task?.definition
     if (definition === undefined) throw notFound(id)
-    const awaited = awaitedOf(definition.schedule)
+    const awaited = dependencyIdsOf(definition.schedule)
     const isAwaiting = awaited !== undefined && record !== undefined && record.nextAt !== NEVER
-    if (isAwaiting && given === undefined && named === undefined && !record.hasOpenRun)
-      return this.#ofWait(record, awaited)
+    if (isAwaiting && given === undefined && parsedRunId === undefined && !record.hasOpenRun)
+      return this.#explainDependencyWait(record, awaited)
     const { exceptions } = this.#parts
-    if (hasCalendars(definition)) await exceptions.learn()
+    if (hasCalendars(definition)) await exceptions.loadCalendars()
     const nextAt =
       record?.definition.hasExtendedSchedule === true
         ? exceptions.nextRunAt(record)
@@ -115,12 +115,14 @@ export class Explainer {
         : record.dueAt
     const isRun =
       past.some(({ ended }) => ended.run.instant === given) || record?.runs.some(run => run.instant === given)
-    const asked =
+    const requestedAt =
       given === undefined || isRun === true || definition.schedule.kind === 'at'
         ? given
         : new Jitter(definition).dueOf(given, recurrenceOf(definition.schedule, taskId))
     const at =
-      asked ?? named?.instant ?? (heldAt <= now() ? heldAt : defaultInstant(record, definition, past, nextAt))
+      requestedAt ??
+      parsedRunId?.instant ??
+      (heldAt <= now() ? heldAt : defaultOccurrence(record, definition, past, nextAt))
     const facts: Facts = {
       id: taskId,
       at,
@@ -136,15 +138,16 @@ export class Explainer {
     // During a partition, one side may have missed an occurrence that the other side ran.
     const ends = past.filter(({ ended: { run } }) => run.instant === at && run.attempt + run.endedAt > 0)
     const ended =
-      ends.find(({ ended }) => ended.run.state === 'completed') ?? unlessCompleted(meant ?? ends[0], all)
+      ends.find(({ ended }) => ended.run.state === 'completed') ??
+      preferCompleted(requestedRun ?? ends[0], all)
     const count = ended === undefined ? (open?.attempt ?? 1) - 1 : ended.ended.run.attempt
-    const noted = await this.#parts.noted.anywhere(taskId, at, Math.min(count, ATTEMPTS_MAX))
+    const noted = await this.#parts.noted.fromAllReplicas(taskId, at, Math.min(count, ATTEMPTS_MAX))
     const returned = noted.attempts.filter(({ end }) => end === 'returned')
     const attempts = noted.attempts.filter(isCounted).map(each => withError(each, ended))
     const before = record === undefined || ended !== undefined ? undefined : this.#parts.before(record)
     const finding =
       before !== undefined && at <= facts.now
-        ? found(
+        ? createFinding(
             'waiting',
             'order',
             `The task runs in order (FIFO), and the earlier task "${before}" has not finished.`,
@@ -169,27 +172,27 @@ export class Explainer {
       verdict: finding.verdict,
       reasons: [
         ...(finding.verdict === 'running' || finding.reasons.some(({ code }) => code === 'overlap')
-          ? await this.#hangs(taskId, at)
+          ? await this.#hangingReasons(taskId, at)
           : []),
         ...withFreeze(freeze, finding, facts, view),
-        ...(await this.#backfilled(facts)),
+        ...(await this.#backfillReasons(facts)),
         ...exceptionReasons(facts, finding),
-        ...unaskedReason(view),
-        ...returned.map(each => returnedReason(each, facts.nameOf)),
-        ...this.#takenOver(ownerThen, ended),
-        ...(noted.isWhole || attempts.length >= count ? [] : [NOT_ALL_YET]),
+        ...removedStepsReason(view),
+        ...returned.map(each => requeuedReason(each, facts.nameOf)),
+        ...this.#takeoverReasons(ownerThen, ended),
+        ...(noted.isWhole || attempts.length >= count ? [] : [INCOMPLETE_ATTEMPTS]),
         ...circumstances(facts, view, this.#parts.status()),
       ],
       run: view,
       attempts,
       nextAt: record?.paused === true || isAwaiting || !Number.isFinite(nextAt) ? null : nextAt,
-      owner: store.history.past?.startNodes.node ?? '',
+      owner: store.history.runHistory?.startNodes.node ?? '',
       ownerThen: ownerThen ?? null,
     }
   }
 
   /** Explains a `when` task that has no open run. */
-  async #ofWait(record: LiveRecord, awaited: readonly string[]): Promise<Explanation> {
+  async #explainDependencyWait(record: LiveRecord, awaited: readonly string[]): Promise<Explanation> {
     const { store, now, waitReasons } = this.#parts
     const { id, definition, paused } = record
     const reasons: Reason[] = []
@@ -210,12 +213,12 @@ export class Explainer {
       run: null,
       attempts: [],
       nextAt: null,
-      owner: store.history.past?.startNodes.node ?? '',
+      owner: store.history.runHistory?.startNodes.node ?? '',
       ownerThen: null,
     }
   }
 
-  async #backfilled({ id, at, now, definition }: Facts): Promise<Reason[]> {
+  async #backfillReasons({ id, at, now, definition }: Facts): Promise<Reason[]> {
     const { store } = this.#parts
     const code = 'backfilled'
     const { backfill } = definition.policy
@@ -228,7 +231,7 @@ export class Explainer {
       ]
     if (
       !definition.recurring ||
-      awaitedOf(definition.schedule) !== undefined ||
+      dependencyIdsOf(definition.schedule) !== undefined ||
       at > now ||
       id.length > BACKFILLED_ID_MAX
     )
@@ -245,10 +248,10 @@ export class Explainer {
   }
 
   /** Returns a reason if the occurrence's run is hanging, or if an earlier hanging run blocks it. */
-  async #hangs(id: string, at: number): Promise<Reason[]> {
+  async #hangingReasons(id: string, at: number): Promise<Reason[]> {
     const found = (await this.#parts.hanging()).find(({ task }) => task === id)
-    const isOfIt = found !== undefined && (at >= found.startedAt || found.run.endsWith(`@${at}`))
-    if (!isOfIt) return []
+    const isAffected = found !== undefined && (at >= found.startedAt || found.run.endsWith(`@${at}`))
+    if (!isAffected) return []
     const now = this.#parts.now()
     const text = `${hangingTitle(found, now, iso)}: ${hangingReason(found, now, iso)}. To recover, ${hangingAdvice(found)}.`
     return [{ code: 'hanging', text }]
@@ -258,19 +261,19 @@ export class Explainer {
    * Infers the owner when none was recorded. If the first attempt started on time, the node that finished the run was
    * the owner.
    */
-  #likelyOwner(ended: PastRun | undefined): string | undefined {
+  #likelyOwner(ended: HistoryRun | undefined): string | undefined {
     if (ended === undefined) return undefined
     const { attempt, startedAt, instant } = ended.ended.run
     if (attempt !== 1 || startedAt === 0 || startedAt - instant > TAKEOVER_MS) return undefined
-    return this.#parts.store.history.past?.startNodes.nodeOf(ended.start)
+    return this.#parts.store.history.runHistory?.startNodes.nodeOf(ended.start)
   }
 
   get #namer(): NodeNamer {
     return nodeNamer(this.#parts.status().mesh?.stores)
   }
 
-  #takenOver(ownerThen: string | undefined, ended: PastRun | undefined): Reason[] {
-    const by = ended && this.#parts.store.history.past?.startNodes.nodeOf(ended.start)
+  #takeoverReasons(ownerThen: string | undefined, ended: HistoryRun | undefined): Reason[] {
+    const by = ended && this.#parts.store.history.runHistory?.startNodes.nodeOf(ended.start)
     if (ownerThen === undefined || by === undefined || by === ownerThen) return []
     return [
       {
@@ -282,7 +285,7 @@ export class Explainer {
 
   #noWorkerReason(name: string): Reason | undefined {
     if (this.#parts.isServed(name)) return undefined
-    const from = this.#missing.get(name)
+    const from = this.#noWorkerSince.get(name)
     const text = from === undefined ? '' : ` (missing since ${iso(from)})`
     return {
       code: 'no-worker',
@@ -291,15 +294,15 @@ export class Explainer {
   }
 }
 
-function runIdOfPast({ taskId, life, firstLife, run }: PastRun['ended']): string {
+function runIdOfPast({ taskId, life, firstLife, run }: HistoryRun['ended']): string {
   return runIdOf(taskId, life, firstLife, run.instant)
 }
 
 /** Picks the occurrence to explain by default: the open run, or else the latest run, or else the next occurrence. */
-function defaultInstant(
+function defaultOccurrence(
   record: LiveRecord | undefined,
   { schedule }: Definition,
-  past: readonly PastRun[],
+  past: readonly HistoryRun[],
   nextAt: number,
 ): number {
   const open = record?.runs.find(run => !isRunEnd(run.state))
@@ -315,7 +318,7 @@ function defaultInstant(
 }
 
 /** Both sides of a partition may have created the task. One generation may then have missed a run that the other has completed. */
-function unlessCompleted(end: PastRun | undefined, all: readonly PastRun[]): PastRun | undefined {
+function preferCompleted(end: HistoryRun | undefined, all: readonly HistoryRun[]): HistoryRun | undefined {
   if (end === undefined || end.ended.run.attempt > 0) return end
   const id = runIdOfPast(end.ended)
   return all.find(({ ended }) => ended.run.state === 'completed' && runIdOfPast(ended) === id) ?? end

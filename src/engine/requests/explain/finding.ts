@@ -5,7 +5,7 @@ import type { Definition } from '../../../model/task/definition.ts'
 import type { Reason, Verdict } from '../../../model/task/views.ts'
 import type { TaskExceptions } from '../../runs/exceptions.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
-import type { PastRun } from '../../store/history/past-run.ts'
+import type { HistoryRun } from '../../store/history/past-run.ts'
 
 /** The data about a task that is needed to explain its occurrence at time `at`. */
 export interface Facts {
@@ -14,7 +14,7 @@ export interface Facts {
   readonly now: number
   readonly definition: Definition
   readonly record: LiveRecord | undefined
-  readonly past: readonly PastRun[]
+  readonly past: readonly HistoryRun[]
   readonly nameOf: NodeNamer
   readonly exceptions: TaskExceptions
   /** Returns undefined if a worker has the handler. */
@@ -26,7 +26,7 @@ export interface Finding {
   readonly reasons: readonly Reason[]
 }
 
-export function found(verdict: Verdict, code: string, text: string): Finding {
+export function createFinding(verdict: Verdict, code: string, text: string): Finding {
   return { verdict, reasons: [{ code, text }] }
 }
 

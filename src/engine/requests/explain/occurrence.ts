@@ -3,31 +3,35 @@
 import { iso } from '../../../lib/text.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import { NOT_YET } from '../../../model/task/record.ts'
-import { exactLength } from '../../../model/task/schedule/duration.ts'
+import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import { type Recurrence, recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
 import type { Reason } from '../../../model/task/views.ts'
-import { awaitedOf, whenText } from '../../../model/task/when.ts'
+import { dependencyIdsOf, whenText } from '../../../model/task/when.ts'
 import { stateOf } from '../../runs/views.ts'
 import { explainSkipped, skippedFrom } from './ended-run.ts'
-import { leftOutReason, missingReason } from './exceptions.ts'
-import { type Facts, type Finding, found, pauseChangedAt, pausedText } from './finding.ts'
+import { excludedReason, missingCalendarReason } from './exceptions.ts'
+import { createFinding, type Facts, type Finding, pauseChangedAt, pausedText } from './finding.ts'
 
 export function explainFutureOccurrence(facts: Facts): Finding {
   const { at, definition, record } = facts
   const { schedule, name } = definition
   if (record === undefined || record.nextAt === Number.POSITIVE_INFINITY)
-    return found(
+    return createFinding(
       'will-not-run',
       'ended',
       `The task is ${record === undefined ? 'finished' : stateOf(record)} and has no further occurrences.`,
     )
-  const wrong = notAnInstant(facts)
-  if (wrong !== undefined) return { verdict: 'will-not-run', reasons: [wrong] }
+  const notScheduled = notScheduledReason(facts)
+  if (notScheduled !== undefined) return { verdict: 'will-not-run', reasons: [notScheduled] }
   if (record.paused)
-    return found('will-not-run', 'paused', `${pausedText(record)}. Resume it with \`carillon resume\`.`)
+    return createFinding(
+      'will-not-run',
+      'paused',
+      `${pausedText(record)}. Resume it with \`carillon resume\`.`,
+    )
   if (schedule.kind !== 'at' && schedule.max !== undefined && runsLeft(facts) <= 0)
-    return found(
+    return createFinding(
       'will-not-run',
       'max',
       `The task will have reached its maximum of ${schedule.max} runs by then.`,
@@ -39,34 +43,34 @@ export function explainFutureOccurrence(facts: Facts): Finding {
 
 export function explainPastOccurrence(facts: Facts): Finding {
   const { at, definition, record, past } = facts
-  const wrong = notAnInstant(facts)
-  if (wrong !== undefined) return { verdict: 'did-not-run', reasons: [wrong] }
+  const notScheduled = notScheduledReason(facts)
+  if (notScheduled !== undefined) return { verdict: 'did-not-run', reasons: [notScheduled] }
   const passed = past.find(({ ended: { run } }) => {
     const from = run.attempt === 0 ? skippedFrom(run.body) : undefined
     return from !== undefined && from <= at && run.instant >= at
   })
   if (passed !== undefined) return explainSkipped(passed.ended)
   if (at < definition.madeAt)
-    return found(
+    return createFinding(
       'did-not-run',
       'later',
       `The schedule did not exist at that time. The task was created or rescheduled at ${iso(definition.madeAt)}.`,
     )
-  if (record?.paused === true) return found('did-not-run', 'paused', `${pausedText(record)}.`)
+  if (record?.paused === true) return createFinding('did-not-run', 'paused', `${pausedText(record)}.`)
   const resumedAt = pauseChangedAt(record)
   if (resumedAt !== undefined && at < resumedAt)
-    return found(
+    return createFinding(
       'did-not-run',
       'paused',
       `The task was paused until ${iso(resumedAt)}. Occurrences during a pause are skipped.`,
     )
   if (record !== undefined && at > record.lastAt)
-    return found(
+    return createFinding(
       'waiting',
       'not-reached',
       'The occurrence is due, but the node responsible for the task has not processed it yet.',
     )
-  return found(
+  return createFinding(
     'unknown',
     'not-kept',
     'The run is no longer in the run history. `carillon runs --counts` shows the totals for that hour.',
@@ -74,12 +78,12 @@ export function explainPastOccurrence(facts: Facts): Finding {
 }
 
 /** Explains why the schedule has no occurrence at the time. Returns undefined if it has one. */
-function notAnInstant(facts: Facts): Reason | undefined {
+function notScheduledReason(facts: Facts): Reason | undefined {
   const { at, definition, past, record } = facts
   const { schedule } = definition
   const isRun = past.some(({ ended }) => ended.run.instant === at)
   if (isRun) return undefined
-  const awaited = awaitedOf(schedule)
+  const awaited = dependencyIdsOf(schedule)
   if (awaited !== undefined)
     return {
       code: 'not-scheduled',
@@ -89,11 +93,11 @@ function notAnInstant(facts: Facts): Reason | undefined {
     return schedule.at === at
       ? undefined
       : { code: 'not-scheduled', text: `The task is scheduled only for ${iso(schedule.at)}.` }
-  const leftOut = missingReason(facts) ?? leftOutReason(facts)
+  const leftOut = missingCalendarReason(facts) ?? excludedReason(facts)
   if (leftOut !== undefined) return leftOut
   if (schedule.kind === 'every' && schedule.from === 'completion') return undefined
   if (schedule.first !== undefined && record?.lastAt === NOT_YET && at === record.next) return undefined
-  const next = instantsOf(facts, schedule).next(at - 1)
+  const next = effectiveRecurrence(facts, schedule).next(at - 1)
   if (next === at) return undefined
   const text =
     next === undefined ? 'There are no later occurrences' : `The next occurrence is at ${iso(next)}`
@@ -109,7 +113,7 @@ function runsLeft(facts: Facts): number {
   const { schedule } = definition
   if (schedule.kind === 'at' || schedule.max === undefined || record === undefined) return 1
   let count = schedule.max - record.fired
-  const recurrence = instantsOf(facts, schedule)
+  const recurrence = effectiveRecurrence(facts, schedule)
   for (
     let next: number | undefined = definition.hasExtendedSchedule
       ? exceptions.upcoming(record)
@@ -122,7 +126,10 @@ function runsLeft(facts: Facts): number {
 }
 
 /** Returns the task's recurrence with its calendars and skips applied. */
-function instantsOf({ id, definition, record, exceptions }: Facts, schedule: RecurringSchedule): Recurrence {
+function effectiveRecurrence(
+  { id, definition, record, exceptions }: Facts,
+  schedule: RecurringSchedule,
+): Recurrence {
   if (!definition.hasExtendedSchedule) return recurrenceOf(schedule, id)
   if (record?.definition === definition) return exceptions.recurrence(record)
   return exceptions.of(definition)?.recurrence() ?? recurrenceOf(schedule, id)
@@ -130,7 +137,7 @@ function instantsOf({ id, definition, record, exceptions }: Facts, schedule: Rec
 
 function scheduleText({ schedule }: Definition): string {
   if (schedule.kind === 'at') return 'The task'
-  if (schedule.kind === 'every') return `The schedule "every ${exactLength(schedule.everyMs)}"`
+  if (schedule.kind === 'every') return `The schedule "every ${formatExactDuration(schedule.everyMs)}"`
   if (schedule.isRrule) return `The rule "${schedule.pattern.replaceAll('\n', ' ')}" in ${schedule.tz}`
   return `The pattern "${schedule.pattern}" in ${schedule.tz}`
 }

@@ -7,7 +7,7 @@ import { holdOf, holdText } from '../../../model/task/steps/notes.ts'
 import type { LiveRun } from '../../runs/live-run.ts'
 import { mustWait } from '../../runs/occurrences.ts'
 import type { TaskStore } from '../../store/task-store.ts'
-import { type Facts, type Finding, found, pausedText, whereText } from './finding.ts'
+import { createFinding, type Facts, type Finding, pausedText, whereText } from './finding.ts'
 
 interface OpenRunParts {
   readonly store: Pick<TaskStore<LiveRun>, 'node'>
@@ -22,14 +22,14 @@ export function explainOpenRun(
 ): Finding {
   if (run.state === 'running') {
     const by = run.by && { node: run.by.node || (store.node ?? ''), worker: run.by.worker }
-    return found(
+    return createFinding(
       'running',
       'running',
       `Attempt ${run.attempt} has been running${by === undefined ? '' : ` on ${whereText(by, nameOf)}`} since ${iso(run.startedAt || at)}.`,
     )
   }
   if (run.state === 'retrying')
-    return found(
+    return createFinding(
       'waiting',
       'retry',
       `Attempt ${run.attempt} failed. The next attempt starts at ${iso(run.retryAt)}.`,
@@ -37,34 +37,42 @@ export function explainOpenRun(
   const hold = holdOf(run)
   if (hold !== undefined) {
     const id = runIdOf(run.record.id, run.record.life, run.record.firstLife, run.instant)
-    return found(
+    return createFinding(
       'waiting',
       'held',
       `Since ${iso(hold.since)}, the run has been blocked ${holdText(hold)}. To resume the run, ${heldAdvice(id)}.`,
     )
   }
   if (run.state === 'waiting')
-    return found('waiting', 'steps', 'The workflow is sleeping, or waiting for a message or for child tasks.')
+    return createFinding(
+      'waiting',
+      'steps',
+      'The workflow is sleeping, or waiting for a message or for child tasks.',
+    )
   if (record?.paused === true)
-    return found('waiting', 'paused', `${pausedText(record)}. The run waits until the task is resumed.`)
+    return createFinding(
+      'waiting',
+      'paused',
+      `${pausedText(record)}. The run waits until the task is resumed.`,
+    )
   const { name } = run
   const noWorker = noWorkerReason(name)
   if (noWorker !== undefined) return { verdict: 'waiting', reasons: [noWorker] }
   if (mustWait(run))
-    return found(
+    return createFinding(
       'waiting',
       'overlap',
       `The previous run has not finished, and the overlap policy is "${run.record.definition.policy.overlap}".`,
     )
   if (run.precaution !== 'none')
-    return found(
+    return createFinding(
       'waiting',
       'quarantine',
       'This run may have been in flight when a process crashed. Such runs restart one at a time, to find out which run caused the crash.',
     )
   const limit = waitsFor(run.record.definition.name, run.tenant)
-  if (limit !== undefined) return found('waiting', 'limit', `The run is due and ${limit}.`)
-  return found(
+  if (limit !== undefined) return createFinding('waiting', 'limit', `The run is due and ${limit}.`)
+  return createFinding(
     'waiting',
     'busy',
     `The run is due and is waiting for a free worker with the handler "${name}".`,

@@ -6,7 +6,7 @@
 import { isCarillonError } from '../../../errors.ts'
 import { iso } from '../../../lib/text.ts'
 import type { Reason, RunView, TaskView } from '../../../model/task/views.ts'
-import { awaitedOf, circleOf, circleText, idsText } from '../../../model/task/when.ts'
+import { cycleText, dependencyIdsOf, findDependencyCycle, idsText } from '../../../model/task/when.ts'
 import type { Clock } from '../../../ports/clock.ts'
 
 export interface OtherTasks {
@@ -17,7 +17,7 @@ export interface OtherTasks {
 }
 
 /** Limits how long an unreachable owner can delay the explanation. */
-const PATIENCE_MS = 2000
+const QUERY_TIMEOUT_MS = 2000
 
 /** `all` lists the dependencies, and `missing` lists those that have not completed. */
 export async function waitReasons(
@@ -32,21 +32,21 @@ export async function waitReasons(
   const text = `The task waits until ${have(missing)} completed.${done.length === 0 ? '' : ` ${have(done)} already completed.`}`
   const awaited = async (each: string): Promise<readonly string[] | undefined> => {
     const task = each === id ? undefined : await others.task(each)
-    return task === undefined ? all : task === null ? undefined : awaitedOf(task.schedule)
+    return task === undefined ? all : task === null ? undefined : dependencyIdsOf(task.schedule)
   }
-  const [circle, ...reasons] = await Promise.all([
-    inTime(others, circleOf(id, awaited)),
-    ...missing.map(each => inTime(others, reasonOf(each, others))),
+  const [cycle, ...reasons] = await Promise.all([
+    withTimeout(others, findDependencyCycle(id, awaited)),
+    ...missing.map(each => withTimeout(others, reasonOf(each, others))),
   ])
   return [
     { code: 'when', text },
     // Concurrent `schedule()` calls can create a cycle that neither call detects.
-    ...(circle === undefined
+    ...(cycle === undefined
       ? []
       : [
           {
             code: 'circle',
-            text: `The task can never run because of a dependency cycle: ${circleText(circle)}.`,
+            text: `The task can never run because of a dependency cycle: ${cycleText(cycle)}.`,
           },
         ]),
     ...reasons.map(
@@ -64,9 +64,9 @@ async function reasonOf(id: string, others: OtherTasks): Promise<Reason> {
   })
   const [open] = task?.open ?? []
   const last = runs.find(({ endedAt }) => endedAt !== null)
-  const told = (text: string, code = 'awaited'): Reason => ({ code, text: `"${id}" ${text}.` })
+  const toReason = (text: string, code = 'awaited'): Reason => ({ code, text: `"${id}" ${text}.` })
   if (open !== undefined)
-    return told(
+    return toReason(
       open.state === 'retrying'
         ? `failed and will be retried at ${iso(open.retryAt ?? 0)}`
         : `is ${open.state}`,
@@ -74,14 +74,14 @@ async function reasonOf(id: string, others: OtherTasks): Promise<Reason> {
   const next = task === null ? '' : nextText(task)
   if (last?.state === 'failed' || last?.state === 'unknown') {
     const failure = `failed permanently at ${iso(last.endedAt ?? 0)}: ${last.error?.message ?? 'no error was recorded'}`
-    return told(
+    return toReason(
       `${failure}. Retry it with \`carillon retry ${id}\`${next && `. Otherwise it ${next}`}`,
       'awaited-failed',
     )
   }
-  if (next !== '') return told(next)
+  if (next !== '') return toReason(next)
   const text = last === undefined ? 'does not exist' : `finished at ${iso(last.endedAt ?? 0)}`
-  return told(
+  return toReason(
     `${text}. The wait continues until a task with that id is created and completes`,
     'awaited-missing',
   )
@@ -95,9 +95,9 @@ function nextText({ id, state, nextAt, waitsFor = [] }: TaskView): string {
 }
 
 /** Resolves with undefined if the query fails or times out. */
-function inTime<T>({ clock }: OtherTasks, answer: Promise<T>): Promise<T | undefined> {
+function withTimeout<T>({ clock }: OtherTasks, answer: Promise<T>): Promise<T | undefined> {
   return new Promise(resolve => {
-    const timer = clock.setTimer(PATIENCE_MS, () => resolve(undefined))
+    const timer = clock.setTimer(QUERY_TIMEOUT_MS, () => resolve(undefined))
     answer.then(resolve, () => resolve(undefined)).finally(() => timer.cancel())
   })
 }

@@ -7,13 +7,13 @@ import type { ByteWriter } from '../../../lib/bytes.ts'
 import { mayRetry } from '../../../model/task/retry.ts'
 import { startAttempt } from '../../../model/task/transitions.ts'
 import { fenceText } from '../../../model/task/versions.ts'
-import { encodeKnown } from '../../../model/wire/steps.ts'
+import { encodeRecordedSteps } from '../../../model/wire/steps.ts'
 import { type OutcomeMessage, writeRun } from '../../../model/wire/worker-protocol.ts'
 import type { OwnRunsHost } from '../../dispatch/due-run.ts'
 import type { AttemptLog } from '../attempt-log.ts'
-import { DISCONNECTED, isMarked } from '../crash-marks.ts'
+import { DISCONNECTED, hasCrashMark } from '../crash-marks.ts'
 import { HeldOutcomes } from '../held-outcomes.ts'
-import { goOnRunning, type LiveRun } from '../live-run.ts'
+import { continueRunning, type LiveRun } from '../live-run.ts'
 import type { LifecycleCore } from './core.ts'
 import type { RunContext } from './host.ts'
 import { requeueUnstarted, retryAfterTimeout, retryLostAttempt } from './retries.ts'
@@ -33,7 +33,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
       clock,
       // During startup, the node does not know yet which tasks wait for a completion.
       isInDoubt: range => !host.recordCache.hasStarted || ownership().isInDoubt(range),
-      known: (run, attempt, outcome) => this.#applyHeldOutcome(run, attempt, outcome),
+      onReleased: (run, attempt, outcome) => this.#applyHeldOutcome(run, attempt, outcome),
     })
   }
 
@@ -44,23 +44,23 @@ export class Attempts implements OwnRunsHost<LiveRun> {
 
   /** Journals an attempt that another engine dispatched as this node's own, so the next owner does not restart it while this node lives. */
   resume(run: LiveRun): void {
-    run.handedFence = run.fence
-    if (run.state === 'running') goOnRunning(run)
+    run.dispatchedFence = run.fence
+    if (run.state === 'running') continueRunning(run)
     else startAttempt(run, this.#context.now())
     this.#lifecycle.writer.writeRunAndTimes(run)
   }
 
   write(run: LiveRun, out: ByteWriter, handle: number, handler: number, isTimed: boolean): void {
     const { record } = run
-    run.handedBegun = run.begun
-    run.handedN = run.n
+    run.dispatchedStartCount = run.startCount
+    run.dispatchedN = run.n
     // A later proposal may contain a new definition or a message. The handler must see only committed state.
     const stored = this.#committedState(run)
     const { definition } = stored.record
     stored.by = run.by
     // The handler sees a clean-up under the identity of the cancelled run.
     const former = definition.extras?.cleansUp
-    if (isTimed) this.#lifecycle.events.paced(run)
+    if (isTimed) this.#lifecycle.events.markRateLimited(run)
     const message = {
       handle,
       handler,
@@ -70,9 +70,11 @@ export class Attempts implements OwnRunsHost<LiveRun> {
       scheduledAt: (former ?? run).instant,
       attempt: run.attempt,
       wantsStarted: isTimed || definition.policy.timeoutMs > 0 || run.precaution === 'alone',
-      fence: run.isFenced ? fenceText(run.handedFence, this.#context.store.identity.meta.boot) : undefined,
+      fence: run.isFenced
+        ? fenceText(run.dispatchedFence, this.#context.store.identity.meta.boot)
+        : undefined,
       priority: run.priority,
-      steps: stored.steps && encodeKnown(stored.steps, this.#context.now()),
+      steps: stored.steps && encodeRecordedSteps(stored.steps, this.#context.now()),
       isLast: !mayRetry(run.roundAttempts, definition.policy),
       wantsCarrier: run.by !== undefined && run.by.node !== '',
       isOnce: definition.policy.guarantee === 'at-most-once',
@@ -87,8 +89,8 @@ export class Attempts implements OwnRunsHost<LiveRun> {
 
   started(run: LiveRun, at: number): void {
     // A quarantined run keeps its journaled start time, which is compared with its steps to detect progress.
-    if (run.precaution === 'alone') this.#context.host.recovery.entered(run)
-    else run.startedAt = run.steps?.enteredAt || at
+    if (run.precaution === 'alone') this.#context.host.recovery.onHandlerStarted(run)
+    else run.startedAt = run.steps?.attemptStartedAt || at
   }
 
   outcome(run: LiveRun, outcome: OutcomeMessage): void {
@@ -101,17 +103,19 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   #applyHeldOutcome(run: LiveRun, attempt: number, outcome: OutcomeMessage): void {
     const { record } = run
     const isOver = record.gone || !record.isOpen(run) || run.place !== 'idle'
-    if (isOver || this.isBegunElsewhere(run)) return this.lateEnd(run, this.label(run), attempt, outcome)
+    if (isOver || this.isRestartedElsewhere(run)) return this.lateEnd(run, this.label(run), attempt, outcome)
     // Another attempt has ended without ending the run. This outcome is newer, so it applies.
-    if (run.state !== 'running') goOnRunning(run)
+    if (run.state !== 'running') continueRunning(run)
     this.#lifecycle.applyOutcome(run, outcome)
   }
 
   /** True if another node may be running a newer attempt than the one that this node dispatched. */
-  isBegunElsewhere(run: LiveRun): boolean {
-    if (run.isFenced) return run.fence !== run.handedFence
+  isRestartedElsewhere(run: LiveRun): boolean {
+    if (run.isFenced) return run.fence !== run.dispatchedFence
     const { takeover } = this.#context.host
-    return run.state === 'running' && run.begun > run.handedBegun && takeover.mayRunElsewhere(run)
+    return (
+      run.state === 'running' && run.startCount > run.dispatchedStartCount && takeover.mayRunElsewhere(run)
+    )
   }
 
   timedOut(run: LiveRun): void {
@@ -122,11 +126,11 @@ export class Attempts implements OwnRunsHost<LiveRun> {
   lost(run: LiveRun, death?: string): void {
     const { host } = this.#context
     if (run.record.tenure !== undefined && host.diverts(run, { kind: 'lost', death })) return
-    const wasMarked = isMarked(run)
-    if (death === undefined) host.recovery.cutOff(run)
+    const wasMarked = hasCrashMark(run)
+    if (death === undefined) host.recovery.excuseLoss(run)
     retryLostAttempt(this.#lifecycle, run, death ?? DISCONNECTED, death !== undefined)
     // A stored crash mark would blame the waiting run for the next crash of this node.
-    if (wasMarked && !isMarked(run) && run.state === 'queued') this.#lifecycle.writer.writeRun(run)
+    if (wasMarked && !hasCrashMark(run) && run.state === 'queued') this.#lifecycle.writer.writeRun(run)
     if (!run.record.gone) this.#lifecycle.settle(run.record)
   }
 
@@ -141,7 +145,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     if (run.record.definition.policy.guarantee === 'at-most-once') return this.lost(run)
     if (run.record.tenure !== undefined && this.#context.host.diverts(run, { kind: 'interrupted' })) return
     this.#lifecycle.hooks.attemptEnded(run, 'returned', this.#context.now())
-    if (run.steps !== undefined && run.steps.version > 0) run.steps.enteredAt = run.startedAt
+    if (run.steps !== undefined && run.steps.version > 0) run.steps.attemptStartedAt = run.startedAt
     requeueUnstarted(this.#lifecycle, run)
   }
 
@@ -154,8 +158,8 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     this.#lifecycle.steps.cleanUps.attemptEnded(run)
   }
 
-  said(run: LiveRun, bytes: Uint8Array, isLate: boolean): void {
-    this.#lifecycle.steps.said(run, bytes, isLate)
+  onStepMessage(run: LiveRun, bytes: Uint8Array, isLate: boolean): void {
+    this.#lifecycle.steps.onStepMessage(run, bytes, isLate)
   }
 
   progress(run: LiveRun, json: string): void {

@@ -3,7 +3,7 @@
 import type { RequestMark } from '../../../model/task/change.ts'
 import { NO_BYTES } from '../../../model/task/record.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
-import { cancelTask, isOver } from '../../../model/task/transitions.ts'
+import { cancelTask, isTaskFinished } from '../../../model/task/transitions.ts'
 import type { AbortReason } from '../../../model/wire/worker-protocol.ts'
 import { oncePublished } from '../commit-log.ts'
 import { type LiveRecord, LiveRun } from '../live-run.ts'
@@ -25,23 +25,23 @@ export class Cancellation {
   cancelTask(record: LiveRecord, hlc: number, request?: RequestMark): void {
     const { context, hooks, steps, writer } = this.#lifecycle
     for (const run of record.runs) if (!isRunEnd(run.state)) this.#withdraw(run, 'cancelled')
-    const sweeps = isOver(record) ? steps.sweepsOf(record) : []
+    const sweeps = isTaskFinished(record) ? steps.sweepsOf(record) : []
     const makeRun = (instant: number, manual: boolean): LiveRun => new LiveRun(record, instant, manual)
     hooks.taskCancelling(record)
     const update = cancelTask(record, context.now(), hlc, context.store.actorOf(record), makeRun)
     for (const run of update.runs) writer.stampEpoch(run)
-    context.store.forgetEnd(record)
+    context.store.removeResult(record)
     const last = update.runs.at(-1)
     const followUps = [...sweeps, ...hooks.taskCancelled(record, update.runs)]
     const write = (): void => writer.journal(record, update, request)
     if (last === undefined || followUps.length === 0) write()
-    else writer.writeWith(last, followUps, write)
+    else writer.writeWithFollowUps(last, followUps, write)
     for (const run of update.runs) hooks.runEnded(run, run === last)
     context.host.recordCache.rearm(record)
   }
 
   cancelUnlessFinished(record: LiveRecord): void {
-    if (!isOver(record)) this.cancelTask(record, this.#lifecycle.context.hlc())
+    if (!isTaskFinished(record)) this.cancelTask(record, this.#lifecycle.context.hlc())
   }
 
   /**
@@ -52,7 +52,7 @@ export class Cancellation {
     const isElsewhere = run.state === 'running' && run.place === 'idle'
     const isHere = run.place === 'sent' && this.#abort(run, reason)
     if (run.place !== 'sent') this.#lifecycle.withdrawRun(run, reason)
-    this.#lifecycle.steps.cleanUps.cancels(
+    this.#lifecycle.steps.cleanUps.beforeCancel(
       run,
       reason,
       isHere ? 'here' : isElsewhere ? 'elsewhere' : undefined,

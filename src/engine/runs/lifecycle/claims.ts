@@ -22,32 +22,32 @@ export class ClaimGate implements RunGate<LiveRun> {
   }
 
   /** A run under crash suspicion bypasses this gate, because crash recovery calls `enter` itself. */
-  wants(run: LiveRun): boolean {
+  appliesTo(run: LiveRun): boolean {
     return run.isFenced && run.precaution === 'none'
   }
 
-  enter(run: LiveRun, done: (go: boolean) => void): void {
+  enter(run: LiveRun, done: (mayStart: boolean) => void): void {
     const { context, writer, events } = this.#lifecycle
     const { record } = run
     if (!context.ownership().ownsTask(record)) return done(false)
     startAttempt(run, context.now())
     const claimed = writer.nextFence(record)
     run.fence = claimed
-    run.handedFence = claimed
+    run.dispatchedFence = claimed
     writer.writeRunAndTimes(run)
     context.store.journal.syncNext()
     const decided = (isCommitted: boolean): void => {
       const isOurs = run.state === 'running' && run.fence === claimed
       // A skip may have arrived while the claim waited for its commit.
-      const go = isCommitted && isOurs && !(run.attempt === 1 && wasSkipped(run))
+      const mayStart = isCommitted && isOurs && !(run.attempt === 1 && wasSkipped(run))
       const isWanted = run.place === 'claiming'
-      if (go && isWanted) events.started(run)
-      done(go)
-      if (go && isWanted) return
+      if (mayStart && isWanted) events.started(run)
+      done(mayStart)
+      if (mayStart && isWanted) return
       // The claim may count although no handler was invoked, so the run must be returned.
       if (record.tenure !== undefined && context.host.diverts(run, UNSTARTED, claimed)) return
       if (!isOurs || record.gone || !record.isOpen(run)) return
-      if (go || record.tenure !== undefined) return requeueUnstarted(this.#lifecycle, run)
+      if (mayStart || record.tenure !== undefined) return requeueUnstarted(this.#lifecycle, run)
       requeue(run)
       this.#lifecycle.settle(record)
     }

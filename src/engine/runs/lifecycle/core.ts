@@ -36,12 +36,12 @@ export interface LifecycleCore {
 /** Workflow steps change how an attempt is retried and cancelled. steps.ts documents the methods. */
 interface WorkflowSteps {
   readonly cleanUps: {
-    cancels(run: LiveRun, reason: AbortReason, attempt: 'here' | 'elsewhere' | undefined): void
+    beforeCancel(run: LiveRun, reason: AbortReason, attempt: 'here' | 'elsewhere' | undefined): void
     attemptEnded(run: LiveRun): void
   }
-  said(run: LiveRun, bytes: Uint8Array, isLate: boolean): void
-  continues(run: LiveRun): void
-  lostInVain(run: LiveRun): number
-  undoes(run: LiveRun, error: Uint8Array): boolean
+  onStepMessage(run: LiveRun, bytes: Uint8Array, isLate: boolean): void
+  saveProgress(run: LiveRun): void
+  attemptsWithoutProgress(run: LiveRun): number
+  startCompensation(run: LiveRun, error: Uint8Array): boolean
   sweepsOf(record: LiveRecord): Uint8Array[]
 }

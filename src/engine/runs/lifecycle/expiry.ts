@@ -1,7 +1,7 @@
 /** Deletes the record of a finished task when its retention period ends. */
 
 import { NEVER } from '../../../model/task/record.ts'
-import { expiryOf, isExhausted, isOver, remember } from '../../../model/task/transitions.ts'
+import { expiryOf, extendRetention, isExhausted, isTaskFinished } from '../../../model/task/transitions.ts'
 import type { LiveRecord } from '../live-run.ts'
 import type { LifecycleCore } from './core.ts'
 
@@ -19,7 +19,7 @@ export class Expiry {
   /** Extends the retention of an exhausted task that was scheduled again. */
   extend(record: LiveRecord): void {
     const { context, options, writer } = this.#lifecycle
-    const update = remember(record, context.now(), options.deadMs)
+    const update = extendRetention(record, context.now(), options.deadMs)
     if (update === undefined) return
     writer.journal(record, update)
     context.host.recordCache.rearm(record)
@@ -34,12 +34,12 @@ export class Expiry {
 
   drop(record: LiveRecord): void {
     const { context, steps, writer } = this.#lifecycle
-    if (context.store.working(record).gone) return
-    context.store.forgetEnd(record)
+    if (context.store.workingCopyOf(record).gone) return
+    context.store.removeResult(record)
     const sweeps = steps.sweepsOf(record)
     const write = (): void => writer.journal(record, { dropped: true })
     if (sweeps.length === 0) write()
-    else writer.writeWith({ record }, sweeps, write)
+    else writer.writeWithFollowUps({ record }, sweeps, write)
     context.host.recordCache.rearm(record)
   }
 
@@ -49,7 +49,8 @@ export class Expiry {
     store
       .loadForEngine([taskId])
       .then(([record]) => {
-        const isDead = record !== undefined && !record.gone && ownership().ownsTask(record) && isOver(record)
+        const isDead =
+          record !== undefined && !record.gone && ownership().ownsTask(record) && isTaskFinished(record)
         if (isDead && !isExhausted(record) && record.definition.policy.backfill === undefined)
           this.drop(record)
         requestTurnEnd()

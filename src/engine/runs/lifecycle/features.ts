@@ -13,8 +13,8 @@ import { TaskExceptions } from '../exceptions.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import { Occurrences } from '../occurrences.ts'
 import { StepRecorder } from '../steps.ts'
-import { isMark } from '../when/marks.ts'
-import { When } from '../when/when.ts'
+import { isMarker } from '../when/marks.ts'
+import { TaskDependencies } from '../when/when.ts'
 import type { FeatureLifecycle } from './feature-lifecycle.ts'
 import type { RunHooks } from './hooks.ts'
 import type { RunContext } from './host.ts'
@@ -23,7 +23,7 @@ import { RunReporter } from './reporter.ts'
 export class Features implements RunHooks {
   readonly reporter: RunReporter
   readonly steps: StepRecorder
-  readonly when: When
+  readonly when: TaskDependencies
   readonly exceptions: TaskExceptions
   readonly #context: RunContext
 
@@ -32,29 +32,29 @@ export class Features implements RunHooks {
     this.#context = context
     this.reporter = new RunReporter(lifecycle)
     this.steps = new StepRecorder(lifecycle, context, options.deadMs)
-    this.when = new When(lifecycle, context)
+    this.when = new TaskDependencies(lifecycle, context)
     this.exceptions = createExceptions(lifecycle, this.steps)
   }
 
   standby(record: LiveRecord): void {
     const { host, now, ownership } = this.#context
-    if (record.definition.hasExtendedSchedule) this.exceptions.prepare(record)
+    if (record.definition.hasExtendedSchedule) this.exceptions.prefetchCalendars(record)
     // A strict task takes its place in the order as soon as this node owns the range.
     if (record.definition.policy.inOrder === true && ownership().owns(record.range))
-      host.recordCache.hasTurn(record, now())
+      host.recordCache.admitOrdered(record, now())
   }
 
   intercepts(record: LiveRecord, now: number): boolean {
     return (
-      this.steps.takesUp(record) ||
-      (record.definition.hasExtendedSchedule && this.exceptions.holds(record, now))
+      this.steps.intercepts(record) ||
+      (record.definition.hasExtendedSchedule && this.exceptions.intercepts(record, now))
     )
   }
 
   dueBy(record: LiveRecord, now: number, isPastDeadline: boolean): number | undefined {
     if (record.definition.policy.inOrder !== true) return now
     const { recordCache } = this.#context.host
-    if (!isPastDeadline && !recordCache.hasTurn(record, now)) return undefined
+    if (!isPastDeadline && !recordCache.admitOrdered(record, now)) return undefined
     // This time is later than `now` after the clock was set back.
     return recordCache.orderedTasks.timeFor(record, now)
   }
@@ -69,8 +69,8 @@ export class Features implements RunHooks {
   }
 
   attemptSuspended(run: LiveRun): void {
-    if (run.precaution === 'alone') this.#context.host.recovery.spared(run)
-    this.steps.left(run)
+    if (run.precaution === 'alone') this.#context.host.recovery.clearSuspicion(run)
+    this.steps.suspendRun(run)
   }
 
   isAwaited(record: LiveRecord): boolean {
@@ -79,7 +79,9 @@ export class Features implements RunHooks {
 
   runEnding(run: LiveRun, state: RunEnd, at: number, body: Uint8Array): readonly Uint8Array[] {
     const notices = this.steps.noticesOf(run, state, body)
-    return this.isAwaited(run.record) ? [...notices, ...this.when.marksOf(run, state, at, body)] : notices
+    return this.isAwaited(run.record)
+      ? [...notices, ...this.when.markersForEnd(run, state, at, body)]
+      : notices
   }
 
   runEnded(run: LiveRun, isLast: boolean): void {
@@ -87,24 +89,24 @@ export class Features implements RunHooks {
   }
 
   taskReplacing(record: LiveRecord): void {
-    if (record.definition.policy.inOrder === true) this.#context.host.recordCache.orderedTasks.left(record)
+    if (record.definition.policy.inOrder === true) this.#context.host.recordCache.orderedTasks.remove(record)
   }
 
   taskCancelling(record: LiveRecord): void {
     // With calendars, `next` is the time of the next check. The cancelled run needs a real occurrence.
     if (record.definition.hasExtendedSchedule && record.nextAt !== NEVER)
-      record.next = this.exceptions.earlyAt(record)
+      record.next = this.exceptions.earlyRunAt(record)
   }
 
   taskCancelled(record: LiveRecord, runs: readonly LiveRun[]): readonly Uint8Array[] {
-    const marks = this.when.leaves(record)
+    const marks = this.when.unsubscribeMarkers(record)
     return [...marks, ...runs.flatMap(run => this.steps.noticesOf(run, 'cancelled', NO_BYTES))]
   }
 }
 
 /** True for the records in which `when` and the strict commit protocol store their state. These records never run. */
 export function isBookkeeping({ definition }: LiveRecord): boolean {
-  return isMark(definition) || isStaged(definition) || isReceipt(definition)
+  return isMarker(definition) || isStaged(definition) || isReceipt(definition)
 }
 
 /** Connects the misfire and overlap policies to the lifecycle. */
@@ -114,7 +116,7 @@ export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
     ...context,
     exceptions,
     freeze: () => context.host.freeze.latest,
-    isServed: name => lifecycle.dispatcher.isServed(name),
+    hasWorker: name => lifecycle.dispatcher.hasWorker(name),
     missed: (record, missed) => missedRuns.recordMisfires(record, missed),
     passed: record => context.store.updated(record, { times: true }),
     end: (run, state, at, why) => missedRuns.endUnstarted(run, state, at, why),
@@ -127,15 +129,15 @@ function createExceptions(lifecycle: FeatureLifecycle, steps: StepRecorder): Tas
   return new TaskExceptions({
     ...context,
     calendars: context.host.calendars,
-    own: definition => lifecycle.occurrences.recurrence({ definition })!,
+    baseRecurrence: definition => lifecycle.occurrences.recurrence({ definition })!,
     settle: record => lifecycle.settle(record),
-    looked: (record, excluded) => lifecycle.missedRuns.recordExcluded(record, excluded),
-    leaveOut: (run, why, code = 'calendar') =>
+    onAdvanced: (record, excluded) => lifecycle.missedRuns.recordExcluded(record, excluded),
+    skipRun: (run, why, code = 'calendar') =>
       lifecycle.missedRuns.endUnstarted(run, 'skipped', context.now(), why, code),
-    moveEarly: run => {
+    moveEarlyRun: run => {
       const messages = steps.earlyMessages(run.record)
       lifecycle.cancellation.cancelRun(run, 'replaced')
-      if (!run.record.gone) steps.takeOver(run.record, messages)
+      if (!run.record.gone) steps.transferMessages(run.record, messages)
     },
   })
 }

@@ -2,7 +2,7 @@
 
 import type { CarillonError } from '../../../errors.ts'
 import type { FreezeView } from '../../../model/task/freeze.ts'
-import type { CallAnswers, CallRequest } from '../../../model/wire/calls.ts'
+import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
 import type { Limits } from '../../limits/limits.ts'
 import type { EngineContext } from '../context.ts'
@@ -21,7 +21,7 @@ export interface LifecycleHost {
   readonly freeze: { readonly latest: FreezeView | undefined }
   readonly calendars: NodeCalendars
   readonly dispatcher: RunDispatcher<LiveRun>
-  readonly limits: Pick<Limits, 'waitsFor'>
+  readonly limits: Pick<Limits, 'blockedReason'>
   readonly recordCache: RecordScheduler
   readonly takeover: OtherNodesRuns
   readonly recovery: CrashRecovery
@@ -30,7 +30,7 @@ export interface LifecycleHost {
   /** True if the event of a strict attempt must not be applied to its draft (strict/attempt-handover.ts). */
   diverts(run: LiveRun, event: AttemptEvent, fence?: number): boolean
   /** Calls the task's owner (steps/remote-steps.ts). */
-  sendSteps(request: CallRequest<'remote-steps'>): Promise<CallAnswers['remote-steps']>
+  sendSteps(request: CallRequest<'remote-steps'>): Promise<CallResponses['remote-steps']>
 }
 
 /** Decides when a record is settled next (record-cache.ts). */
@@ -43,7 +43,7 @@ interface RecordScheduler {
   /** Puts a due record in the backlog until its queue has room. */
   defer(record: LiveRecord): void
   /** False if an `inOrder` task must wait for its predecessors. */
-  hasTurn(record: LiveRecord, now: number): boolean
+  admitOrdered(record: LiveRecord, now: number): boolean
 }
 
 /** Tracks the runs that other nodes own or have started (takeover.ts). */
@@ -61,11 +61,11 @@ interface CrashRecovery {
   /** Decides whether the run needs quarantine. False if the run must not start. */
   prepare(run: LiveRun): boolean
   /** The handler of a quarantined run was invoked. */
-  entered(run: LiveRun): void
+  onHandlerStarted(run: LiveRun): void
   /** A quarantined run has reached a wait without a crash. The caller journals the run. */
-  spared(run: LiveRun): void
+  clearSuspicion(run: LiveRun): void
   /** The attempt was lost for a reason that does not count against the run. */
-  cutOff(run: LiveRun): void
+  excuseLoss(run: LiveRun): void
 }
 
 /** Creates the tasks that a run schedules (requests/schedule.ts). */

@@ -1,13 +1,13 @@
 /** Records the runs and occurrences that never start, because they were missed or skipped. */
 
-import { wasFrozenText, wasHeldBy } from '../../../model/task/freeze.ts'
-import { exactLength } from '../../../model/task/schedule/duration.ts'
+import { wasDelayedByFreeze, wasFrozenText } from '../../../model/task/freeze.ts'
+import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
-import { endRun, isOver } from '../../../model/task/transitions.ts'
-import { type AttemptLog, leftOutBody } from '../attempt-log.ts'
+import { endRun, isTaskFinished } from '../../../model/task/transitions.ts'
+import { type AttemptLog, notRunError } from '../attempt-log.ts'
 import { oncePublished } from '../commit-log.ts'
-import { type LiveRecord, LiveRun, startsBy } from '../live-run.ts'
-import { type Missed, mustWait } from '../occurrences.ts'
+import { type LiveRecord, LiveRun, startDeadlineOf } from '../live-run.ts'
+import { type MissedOccurrences, mustWait } from '../occurrences.ts'
 import type { LifecycleCore } from './core.ts'
 
 const PAUSED = 'the task was paused'
@@ -23,7 +23,7 @@ export class MissedRuns {
 
   endUnstarted(run: LiveRun, state: RunEnd, at: number, why: string, code?: string): void {
     this.#lifecycle.withdrawRun(run, 'overlap')
-    this.#lifecycle.end(run, state, at, leftOutBody(state, why, undefined, code))
+    this.#lifecycle.end(run, state, at, notRunError(state, why, undefined, code))
   }
 
   /** Ends the runs that have not started by their `startWithin` deadline. */
@@ -31,8 +31,8 @@ export class MissedRuns {
     const { startWithinMs } = record.definition.policy
     if (startWithinMs === undefined) return
     for (const run of [...record.runs]) {
-      if (record.gone || startsBy(run) > now) continue
-      const why = `the run had to start within ${exactLength(startWithinMs)}, but ${this.#whyDelayed(run)}`
+      if (record.gone || startDeadlineOf(run) > now) continue
+      const why = `the run had to start within ${formatExactDuration(startWithinMs)}, but ${this.#whyDelayed(run)}`
       this.endUnstarted(run, 'missed', now, why)
     }
   }
@@ -40,46 +40,51 @@ export class MissedRuns {
   #whyDelayed(run: LiveRun): string {
     const { host, now } = this.#lifecycle.context
     const { record, name } = run
-    const limit = host.limits.waitsFor(record.definition.name, run.tenant)
+    const limit = host.limits.blockedReason(record.definition.name, run.tenant)
     const freeze = host.freeze.latest
     if (record.paused) return PAUSED
-    if (wasHeldBy(freeze, run.instant, now())) return wasFrozenText(freeze)
-    if (!host.dispatcher.isServed(name)) return `no process with a handler "${name}" was up`
+    if (wasDelayedByFreeze(freeze, run.instant, now())) return wasFrozenText(freeze)
+    if (!host.dispatcher.hasWorker(name)) return `no process with a handler "${name}" was up`
     if (mustWait(run)) return 'the previous run had not finished'
     return limit?.replace(/^is waiting/, 'it was waiting') ?? `no worker of handler "${name}" was free`
   }
 
-  recordMisfires(record: LiveRecord, missed: Missed): void {
+  recordMisfires(record: LiveRecord, missed: MissedOccurrences): void {
     const { context, events } = this.#lifecycle
     oncePublished(record, () => events.missed(record, missed, context.now()))
     this.#record(record, 'missed', missed)
   }
 
   /** Records that a task with calendars or skips has advanced without opening a run. */
-  recordExcluded(record: LiveRecord, excluded: Missed | undefined): void {
+  recordExcluded(record: LiveRecord, excluded: MissedOccurrences | undefined): void {
     const { store, now } = this.#lifecycle.context
-    if (excluded === undefined && !isOver(record)) return store.updated(record, { times: true })
+    if (excluded === undefined && !isTaskFinished(record)) return store.updated(record, { times: true })
     const at = Math.max(record.lastAt + 1, Math.floor(now()))
     const why = 'the calendars of the task exclude all further occurrences'
     this.#record(record, 'skipped', excluded ?? { count: 1, from: at, to: at, why, code: 'calendar' })
   }
 
   /** Records the occurrences that passed while the task was paused. */
-  recordPaused(record: LiveRecord, passed: Omit<Missed, 'why'>): void {
-    this.#attemptLog.passedOver(record, 'skipped', { ...passed, why: PAUSED }, this.#lifecycle.context.now())
+  recordPaused(record: LiveRecord, passed: Omit<MissedOccurrences, 'why'>): void {
+    this.#attemptLog.recordOccurrencesNotRun(
+      record,
+      'skipped',
+      { ...passed, why: PAUSED },
+      this.#lifecycle.context.now(),
+    )
   }
 
-  #record(record: LiveRecord, state: 'missed' | 'skipped', missed: Missed): void {
+  #record(record: LiveRecord, state: 'missed' | 'skipped', missed: MissedOccurrences): void {
     const { store, now } = this.#lifecycle.context
     store.closed(record)
-    if (!isOver(record)) {
-      this.#attemptLog.passedOver(record, state, missed, now())
+    if (!isTaskFinished(record)) {
+      this.#attemptLog.recordOccurrencesNotRun(record, state, missed, now())
       return store.updated(record, { times: true })
     }
     // The last occurrence is stored as a run, which distinguishes this generation of the task ID from the next.
     const last = new LiveRun(record, missed.to, false)
     record.addRun(last)
-    endRun(last, state, now(), leftOutBody(state, missed.why, undefined, missed.code))
+    endRun(last, state, now(), notRunError(state, missed.why, undefined, missed.code))
     this.#lifecycle.advanceTask(last, record.next)
   }
 }

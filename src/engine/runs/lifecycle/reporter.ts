@@ -5,8 +5,8 @@
 
 import { NEVER } from '../../../model/task/record.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
-import { isPiece } from '../../../model/task/steps/pieces.ts'
-import { expiryOf, isOver } from '../../../model/task/transitions.ts'
+import { isChunkTask } from '../../../model/task/steps/pieces.ts'
+import { expiryOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import { isHidden } from '../../../model/wire/settings.ts'
 import type { Published } from '../../store/mesh-records.ts'
 import { AttemptLog } from '../attempt-log.ts'
@@ -19,7 +19,7 @@ export class RunReporter {
 
   constructor(lifecycle: FeatureLifecycle) {
     this.#lifecycle = lifecycle
-    this.attemptLog = new AttemptLog(lifecycle.context.store.history.past, lifecycle.context.clock)
+    this.attemptLog = new AttemptLog(lifecycle.context.store.history.runHistory, lifecycle.context.clock)
   }
 
   taskCreated(record: LiveRecord): void {
@@ -43,8 +43,8 @@ export class RunReporter {
   published({ record, change, draft, isNew, hasPastRun }: Published<LiveRun>): void {
     const { events, options } = this.#lifecycle
     if (draft?.life === record.life) draft.kept = record.kept
-    if (!record.gone) record.expiresAt = isOver(record) ? expiryOf(record, options.deadMs) : NEVER
-    if (isNew && !isPiece(record.definition)) this.taskCreated(record)
+    if (!record.gone) record.expiresAt = isTaskFinished(record) ? expiryOf(record, options.deadMs) : NEVER
+    if (isNew && !isChunkTask(record.definition)) this.taskCreated(record)
     for (const { instant, state, steps } of change.runs) {
       const run = record.findRun(instant)
       if (run?.state !== state) continue

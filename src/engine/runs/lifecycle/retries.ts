@@ -7,8 +7,8 @@ import { NEVER } from '../../../model/task/record.ts'
 import { mayRetry, retryDelayMs } from '../../../model/task/retry.ts'
 import { requeue, retryLater, returnUnstarted } from '../../../model/task/transitions.ts'
 import type { WireError } from '../../../model/wire/frame.ts'
-import { messageOf } from '../attempt-log.ts'
-import { LOST_MAX, lostError } from '../crash-marks.ts'
+import { errorMessageOf } from '../attempt-log.ts'
+import { LOST_ATTEMPTS_MAX, lostError } from '../crash-marks.ts'
 import type { LiveRun } from '../live-run.ts'
 import type { LifecycleCore } from './core.ts'
 
@@ -23,9 +23,9 @@ export function retryOrFail(
   const { now, random, host } = lifecycle.context
   const { record } = run
   const { policy } = record.definition
-  run.steps?.leave()
+  run.steps?.endAttempt()
   if (isFatal || !mayRetry(run.roundAttempts, policy)) return failPermanently(lifecycle, run, at, error)
-  lifecycle.hooks.attemptEnded(run, 'failed', at, messageOf(error))
+  lifecycle.hooks.attemptEnded(run, 'failed', at, errorMessageOf(error))
   const retryAt = now() + retryDelayMs(policy.retry, run.roundAttempts - 1, () => random.float())
   lifecycle.writer.journal(record, retryLater(run, retryAt, error))
   if (record.tenure === undefined) lifecycle.events.retried(run, () => lifecycle.runId(run), retryAt)
@@ -55,12 +55,12 @@ export function retryLostAttempt(
   const error = lostError(why)
   if (guarantee === 'at-most-once') return lifecycle.end(run, 'unknown', now(), error)
   // A crash is rarely the run's own fault, so it must not exhaust a small attempt limit.
-  const max = retry.max > 1 || hasWorkerDied ? Math.max(retry.max, LOST_MAX) : NEVER
-  run.steps?.leave()
-  const lost = lifecycle.steps.lostInVain(run)
-  if (lost === 0) host.recovery.cutOff(run)
+  const max = retry.max > 1 || hasWorkerDied ? Math.max(retry.max, LOST_ATTEMPTS_MAX) : NEVER
+  run.steps?.endAttempt()
+  const lost = lifecycle.steps.attemptsWithoutProgress(run)
+  if (lost === 0) host.recovery.excuseLoss(run)
   // A run that compensates its steps gets extra attempts for the compensation.
-  const isTooOften = lost >= (run.steps?.isUndone === true ? max + LOST_MAX : max)
+  const isTooOften = lost >= (run.steps?.isCompensating === true ? max + LOST_ATTEMPTS_MAX : max)
   if (isTooOften && (guarantee === 'at-least-once' || hasWorkerDied))
     return failPermanently(lifecycle, run, now(), error)
   lifecycle.hooks.attemptEnded(run, 'lost', now(), why)
@@ -74,7 +74,7 @@ export function retryLostAttempt(
 export function requeueUnstarted(lifecycle: LifecycleCore, run: LiveRun): void {
   // A journaled start must be reverted, or it would count as a lost attempt after a restart.
   const isWritten = run.journaledAttempts >= run.attempt
-  if (isWritten) lifecycle.steps.continues(run)
+  if (isWritten) lifecycle.steps.saveProgress(run)
   returnUnstarted(run, isWritten)
   if (isWritten) lifecycle.writer.writeRunAndTimes(run)
   lifecycle.settle(run.record)
@@ -82,6 +82,6 @@ export function requeueUnstarted(lifecycle: LifecycleCore, run: LiveRun): void {
 
 /** A run with steps to compensate is requeued for the compensation first. */
 function failPermanently(lifecycle: LifecycleCore, run: LiveRun, at: number, error: Uint8Array): void {
-  if (lifecycle.steps.undoes(run, error)) lifecycle.settle(run.record)
+  if (lifecycle.steps.startCompensation(run, error)) lifecycle.settle(run.record)
   else lifecycle.end(run, 'failed', at, error)
 }

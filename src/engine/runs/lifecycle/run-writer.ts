@@ -24,7 +24,7 @@ export class RunWriter {
 
   /** Journals the run's state and its new steps. */
   writeRun(run: LiveRun): void {
-    if (this.isOutranked(run)) return this.writeNews(run)
+    if (this.isOutranked(run)) return this.writeIncoming(run)
     // The first write of a run must also record that its occurrence was reached.
     if (run.n === 0 || run.state === 'waiting') this.writeRunAndTimes(run)
     else this.journal(run.record, { runs: [run] })
@@ -43,7 +43,7 @@ export class RunWriter {
    * Returns true if the local attempt has lost a merge to a concurrent attempt. Other replicas would ignore its
    * `running` state, so only its steps are written.
    */
-  isOutranked({ record, place, state, isFenced, actor, n, handedN }: LiveRun): boolean {
+  isOutranked({ record, place, state, isFenced, actor, n, dispatchedN: handedN }: LiveRun): boolean {
     if (n === handedN || actor < 0 || isFenced || place !== 'sent' || state !== 'running') return false
     const { store } = this.context
     const own = store.actorOf(record)
@@ -51,23 +51,27 @@ export class RunWriter {
   }
 
   /** Journals the messages and child results that have arrived for the run. */
-  writeNews(run: LiveRun): void {
-    this.journal(run.record, this.updateOf(run))
+  writeIncoming(run: LiveRun): void {
+    this.journal(run.record, this.incomingUpdateOf(run))
   }
 
   /**
    * Builds the update for `writeIncoming`. It omits the state of a stored run, because another node may be running the
    * attempt.
    */
-  updateOf(run: LiveRun): Update<LiveRun> {
+  incomingUpdateOf(run: LiveRun): Update<LiveRun> {
     return run.n === 0 ? { times: true, runs: [run] } : { news: [run] }
   }
 
   /** Creates the follow-up tasks atomically with the changes that `write` journals. */
-  writeWith({ record }: Pick<LiveRun, 'record'>, followUps: readonly Uint8Array[], write: () => void): void {
+  writeWithFollowUps(
+    { record }: Pick<LiveRun, 'record'>,
+    followUps: readonly Uint8Array[],
+    write: () => void,
+  ): void {
     const { commitLog, host } = this.context
     const waiting: LiveRecord[] = []
-    commitLog().together(record, () => {
+    commitLog().atomically(record, () => {
       for (const definition of followUps) {
         const made = host.followUps.followUp(definition, record.range)
         if (made !== undefined) waiting.push(made)

@@ -9,52 +9,52 @@
 
 import { utf8Of } from '../../../lib/bytes.ts'
 import type { ParentRun } from '../../../model/task/definition.ts'
-import { childrenHead, retryIdOf } from '../../../model/task/derived-ids.ts'
+import { childIdPrefix, retryIdOf } from '../../../model/task/derived-ids.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { type ChildNotice, writeNotice } from '../../../model/task/notices.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import {
-  ASKED,
-  type ChildrenWanted,
-  isSetAside,
+  type AwaitedChildren,
+  awaitedChildrenOf,
+  CALL_KINDS,
+  isAbandonedEntry,
   NO_BODY,
-  STEP_ENTRY,
+  STEP_ENTRY_DEFAULTS,
   type StepEntry,
   sizeOfGroup,
-  wantedOf,
 } from '../../../model/task/steps/entries.ts'
 import { groupOfChild } from '../../../model/task/steps/keys.ts'
-import { againNote, NOTE, noted, noteOf, substituteNote } from '../../../model/task/steps/notes.ts'
+import { NOTE, noteEntry, noteOf, retriedChildNote, substituteNote } from '../../../model/task/steps/notes.ts'
 import { Steps } from '../../../model/task/steps.ts'
-import { isOver, requeue, retryByHand } from '../../../model/task/transitions.ts'
+import { isTaskFinished, requeue, retryManually } from '../../../model/task/transitions.ts'
 import type { WireError } from '../../../model/wire/frame.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 
 /** The maximum size of a child's result in bytes. The result must fit into a notice. */
-const CHILD_RESULT_MAX = 200 * 1024
+const CHILD_RESULT_BYTES_MAX = 200 * 1024
 
 export class Children {
   readonly #lifecycle: FeatureLifecycle
   readonly #parts: Pick<RunContext, 'store' | 'now'>
-  readonly #give: (run: LiveRun, entry: StepEntry) => void
+  readonly #deliver: (run: LiveRun, entry: StepEntry) => void
 
   /** `deliver` adds an incoming entry to a run's steps. */
   constructor(
     lifecycle: FeatureLifecycle,
     parts: Pick<RunContext, 'store' | 'now'>,
-    give: (run: LiveRun, entry: StepEntry) => void,
+    deliver: (run: LiveRun, entry: StepEntry) => void,
   ) {
     this.#lifecycle = lifecycle
     this.#parts = parts
-    this.#give = give
+    this.#deliver = deliver
   }
 
   /** Returns the notice that reports a child run's end to its parent, if the task has one. */
-  endOf(record: LiveRecord, run: Run, state: RunEnd, body: Uint8Array): Uint8Array[] {
+  endNoticesOf(record: LiveRecord, run: Run, state: RunEnd, body: Uint8Array): Uint8Array[] {
     const { id, life, firstLife, definition } = record
     const parent = definition.extras?.parent
     if (parent === undefined) return []
@@ -77,7 +77,12 @@ export class Children {
    * Returns a notice that repeats a child's outcome for an inquiring parent. `dead` is the child's record, if retained.
    * Without `run`, the outcome is reported as lost.
    */
-  answer(parent: ParentRun, id: string, run: Run | undefined, dead: LiveRecord | undefined): Uint8Array {
+  inquiryResponse(
+    parent: ParentRun,
+    id: string,
+    run: Run | undefined,
+    dead: LiveRecord | undefined,
+  ): Uint8Array {
     const isDead =
       run?.state === 'failed' && dead !== undefined && dead.definition.policy.guarantee !== 'at-most-once'
     const end = childNotice(id, (run?.state ?? 'unknown') as RunEnd, run?.body ?? NO_BODY)
@@ -98,11 +103,11 @@ export class Children {
   }
 
   /** Returns a cancellation notice for each unfinished child of the run, or only of the step with the key `all`. */
-  cancelsOf({ steps }: LiveRun, all?: string): Uint8Array[] {
+  cancelNoticesOf({ steps }: LiveRun, all?: string): Uint8Array[] {
     const notices: Uint8Array[] = []
     for (const entry of steps?.open() ?? []) {
       if (entry.kind !== 'all' || (all !== undefined && entry.key !== all)) continue
-      const wanted = wantedOf(entry)
+      const wanted = awaitedChildrenOf(entry)
       for (let n = 1; n <= sizeOfGroup(wanted) && wanted.detached !== true; n++) {
         if (steps?.get('child', `${entry.key}/${n}`) !== undefined) continue
         const own = `${wanted.prefix}${n}`
@@ -132,7 +137,7 @@ export class Children {
     // A failed run still records the child's end, because the run may be retried.
     if (!target.isOpen(run) && run.state !== 'failed') return true
     const { steps } = run
-    const key = noteOf<string>(steps, againNote(parent.child)) ?? parent.child
+    const key = noteOf<string>(steps, retriedChildNote(parent.child)) ?? parent.child
     const group = steps?.get('all', groupOfChild(key))
     if (steps === undefined || group === undefined) return false
     if (retriedAs !== undefined && steps.get('all', groupOfChild(retriedAs)) === undefined) return false
@@ -140,33 +145,33 @@ export class Children {
     if (isAnswer && (key !== parent.child || group.state !== 'open' || steps.get('child', key) !== undefined))
       return true
     // If the child that failed the parent's step has since been retried successfully, the parent can use that result.
-    const isMended = ok && isSetAside(group)
-    if (!isMended && group.state !== 'open') return true
+    const isFixed = ok && isAbandonedEntry(group)
+    if (!isFixed && group.state !== 'open') return true
     if (
       isDead &&
       key === parent.child &&
       id !== undefined &&
-      (wantedOf(group).again?.[numberIn(group, key)] ?? id) !== id
+      (awaitedChildrenOf(group).again?.[numberIn(group, key)] ?? id) !== id
     )
-      this.#give(run, noted(steps, substituteNote(key), id))
-    const lack = steps.lack(0, Buffer.byteLength(body ?? ''))
-    const told = lack === undefined ? body : tooLarge(`already stores ${lack}`)
-    this.#give(run, {
-      ...{ ...STEP_ENTRY, kind: 'child', key, order: steps.nextOrder, at: this.#parts.now() },
+      this.#deliver(run, noteEntry(steps, substituteNote(key), id))
+    const lack = steps.exceededLimit(0, Buffer.byteLength(body ?? ''))
+    const storedBody = lack === undefined ? body : tooLarge(`already stores ${lack}`)
+    this.#deliver(run, {
+      ...{ ...STEP_ENTRY_DEFAULTS, kind: 'child', key, order: steps.nextOrder, at: this.#parts.now() },
       state: ok && lack === undefined ? 'done' : 'failed',
       tries: isDead === true ? round + 1 : 0,
-      body: told === undefined ? NO_BODY : Buffer.from(told),
+      body: storedBody === undefined ? NO_BODY : Buffer.from(storedBody),
     })
-    if (isMended && goesOnWithout(run, steps, group)) this.#startAgain(run)
-    else this.#lifecycle.writer.writeNews(run)
+    if (isFixed && canResumeAfterFix(run, steps, group)) this.#restart(run)
+    else this.#lifecycle.writer.writeIncoming(run)
     return true
   }
 
-  #startAgain(run: LiveRun): void {
+  #restart(run: LiveRun): void {
     if (run.state === 'retrying') requeue(run)
     else {
-      retryByHand(run.record, run)
-      this.#parts.store.forgetEnd(run.record)
+      retryManually(run.record, run)
+      this.#parts.store.removeResult(run.record)
     }
     this.#lifecycle.writer.journal(run.record, { times: true, runs: [run] })
   }
@@ -174,30 +179,32 @@ export class Children {
   /** Retries a child unless a user has done so. Its next end waits until the parent's owner has the step with this key. */
   #retryAs(run: LiveRun, key: string | undefined): void {
     run.steps ??= new Steps()
-    run.steps.add(noted(run.steps, NOTE.retriedAs, key))
-    if (run.state === 'failed') this.#startAgain(run)
-    else this.#lifecycle.writer.writeNews(run)
+    run.steps.add(noteEntry(run.steps, NOTE.retriedAs, key))
+    if (run.state === 'failed') this.#restart(run)
+    else this.#lifecycle.writer.writeIncoming(run)
   }
 
   /**
    * Executes a retry request for a failed child. `last` is the child's final run if its record is gone. Returns false
    * if the request must run as a task itself.
    */
-  askAgain(record: LiveRecord, failed: LiveRecord | undefined, last: Run | undefined): boolean {
+  executeRetryRequest(record: LiveRecord, failed: LiveRecord | undefined, last: Run | undefined): boolean {
     const { definition } = record
     const lifecycle = this.#lifecycle
     const run = failed?.runs.at(-1) ?? last
     if (failed !== undefined && Buffer.compare(failed.definition.payload, definition.payload) !== 0) {
       // The parent has corrected the child's payload, so drop the old child to prevent a retry of it.
-      if (isOver(failed)) lifecycle.expiry.drop(failed)
+      if (isTaskFinished(failed)) lifecycle.expiry.drop(failed)
       return false
     }
-    if (failed !== undefined && (!isOver(failed) || run?.state === 'failed')) {
+    if (failed !== undefined && (!isTaskFinished(failed) || run?.state === 'failed')) {
       if (run !== undefined) this.#retryAs(run as LiveRun, definition.extras?.parent?.child)
       lifecycle.expiry.drop(record)
     } else if (run?.state === 'completed')
-      lifecycle.writer.writeWith({ record }, this.endOf(record, run, 'completed', run.body), () =>
-        lifecycle.expiry.drop(record),
+      lifecycle.writer.writeWithFollowUps(
+        { record },
+        this.endNoticesOf(record, run, 'completed', run.body),
+        () => lifecycle.expiry.drop(record),
       )
     else return false
     return true
@@ -208,7 +215,7 @@ export class Children {
 export function lacksFailure(request: LiveRecord, child: LiveRecord): boolean {
   const failedRound = request.definition.extras?.againRound ?? 0
   const round = child.runs.at(-1)?.retryRound ?? 0
-  return round < failedRound || (round === failedRound && !isOver(child))
+  return round < failedRound || (round === failedRound && !isTaskFinished(child))
 }
 
 function numberIn(group: StepEntry, child: string): number {
@@ -216,7 +223,7 @@ function numberIn(group: StepEntry, child: string): number {
 }
 
 /** Returns the task IDs of child `n`. A retried child has two: the retry request and the failed task. */
-function idsOf({ prefix, again }: ChildrenWanted, n: number): string[] {
+function idsOf({ prefix, again }: AwaitedChildren, n: number): string[] {
   const [own, failed] = [`${prefix}${n}`, again?.[n]]
   return failed === undefined ? [own] : [retryIdOf(own, failed), failed]
 }
@@ -232,9 +239,9 @@ function isChildOf(
   key: string,
   id: string,
 ): boolean {
-  if (group.state === 'open') return idsOf(wantedOf(group), numberIn(group, key)).includes(id)
+  if (group.state === 'open') return idsOf(awaitedChildrenOf(group), numberIn(group, key)).includes(id)
   return id.startsWith(
-    childrenHead(runIdOf(record.id, record.life, record.firstLife, instant), steps.generation),
+    childIdPrefix(runIdOf(record.id, record.life, record.firstLife, instant), steps.generation),
   )
 }
 
@@ -242,29 +249,30 @@ function isChildOf(
  * Returns true if the run last failed because of this group of children, and all of the failed children have since
  * succeeded.
  */
-function goesOnWithout({ state, record }: LiveRun, steps: Steps, group: StepEntry): boolean {
-  if ((state !== 'failed' && state !== 'retrying') || steps.isUndone) return false
+function canResumeAfterFix({ state, record }: LiveRun, steps: Steps, group: StepEntry): boolean {
+  if ((state !== 'failed' && state !== 'retrying') || steps.isCompensating) return false
   if (record.definition.policy.guarantee === 'at-most-once' || steps.childrenOf(group.key).failed > 0)
     return false
-  return ![...steps.values()].some(({ kind, order }) => ASKED.includes(kind) && order > group.order)
+  return ![...steps.values()].some(({ kind, order }) => CALL_KINDS.includes(kind) && order > group.order)
 }
 
 function childNotice(id: string, state: RunEnd, body: Uint8Array): Pick<ChildNotice, 'ok' | 'body'> {
-  const isLarge = body.length > CHILD_RESULT_MAX
+  const isLarge = body.length > CHILD_RESULT_BYTES_MAX
   if (state === 'completed') {
-    if (isLarge) return { ok: false, body: tooLarge(`accepts at most ${CHILD_RESULT_MAX} bytes per child`) }
+    if (isLarge)
+      return { ok: false, body: tooLarge(`accepts at most ${CHILD_RESULT_BYTES_MAX} bytes per child`) }
     return body.length === 0 ? { ok: true } : { ok: true, body: utf8Of(body) }
   }
   if (state === 'failed' && body.length > 0 && !isLarge) return { ok: false, body: utf8Of(body) }
   const error: WireError = {
     name: 'CarillonError',
     message: `task "${id}" is ${state}`,
-    code: ENDS[state] ?? 'RUN_FAILED',
+    code: ERROR_CODE_BY_STATE[state] ?? 'RUN_FAILED',
   }
   return { ok: false, body: JSON.stringify(error) }
 }
 
-const ENDS: Readonly<Partial<Record<RunEnd, string>>> = {
+const ERROR_CODE_BY_STATE: Readonly<Partial<Record<RunEnd, string>>> = {
   cancelled: 'RUN_CANCELLED',
   missed: 'RUN_MISSED',
   skipped: 'RUN_MISSED',

@@ -11,13 +11,18 @@
 
 import { ByteReader, ByteWriter, utf8Of } from '../../../lib/bytes.ts'
 import { definitionIdOf, writeDefinition } from '../../../model/task/definition.ts'
-import { callerOf, cleanUpIdOf } from '../../../model/task/derived-ids.ts'
+import { callerIdOfRun, cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { policyText } from '../../../model/task/policy.ts'
 import { withTenant } from '../../../model/task/policy-text.ts'
 import { NEVER } from '../../../model/task/record.ts'
-import { ASKED, jsonBody, STEP_ENTRY, type StepEntry } from '../../../model/task/steps/entries.ts'
-import { NOTE, noted } from '../../../model/task/steps/notes.ts'
+import {
+  CALL_KINDS,
+  jsonBody,
+  STEP_ENTRY_DEFAULTS,
+  type StepEntry,
+} from '../../../model/task/steps/entries.ts'
+import { NOTE, noteEntry } from '../../../model/task/steps/notes.ts'
 import { Steps } from '../../../model/task/steps.ts'
 import { openRun } from '../../../model/task/transitions.ts'
 import { ABORT_TEXT, type AbortReason } from '../../../model/wire/worker-protocol.ts'
@@ -25,7 +30,7 @@ import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import { type LiveRecord, LiveRun } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
-import type { Pieces } from './pieces.ts'
+import type { ResultChunks } from './pieces.ts'
 
 /** Tracks a cancelled run until its attempt has ended. */
 interface Cancelled {
@@ -39,28 +44,28 @@ interface Cancelled {
 }
 
 /** How long a cleanup waits for a cancelled attempt whose end is not reported. */
-export const PATIENCE_MS = 60_000
+export const CLEANUP_WAIT_MS = 60_000
 
 export class CleanUps {
   readonly #lifecycle: FeatureLifecycle
   readonly #parts: RunContext
-  readonly #pieces: Pieces
+  readonly #chunks: ResultChunks
   readonly #cancelled = new WeakMap<LiveRun, Cancelled>()
   /** The runs whose cancellation is being written, by cleanup task ID. */
-  readonly #coming = new Map<string, { readonly cancelled: Cancelled; readonly steps: Steps }>()
+  readonly #pending = new Map<string, { readonly cancelled: Cancelled; readonly steps: Steps }>()
   /** Steps that another node has reported for an open run (remote-steps.ts). */
   readonly #expected = new WeakMap<LiveRun, Steps>()
   /** The cleanups whose cancelled attempt is still running on this node. */
-  readonly #early = new WeakSet<LiveRun>()
+  readonly #awaitingAttempt = new WeakSet<LiveRun>()
 
-  constructor(lifecycle: FeatureLifecycle, parts: RunContext, pieces: Pieces) {
+  constructor(lifecycle: FeatureLifecycle, parts: RunContext, chunks: ResultChunks) {
     this.#lifecycle = lifecycle
     this.#parts = parts
-    this.#pieces = pieces
+    this.#chunks = chunks
   }
 
   /** Called just before the run is cancelled. */
-  cancels(run: LiveRun, reason: AbortReason, attempt: Cancelled['attempt']): void {
+  beforeCancel(run: LiveRun, reason: AbortReason, attempt: Cancelled['attempt']): void {
     if (!mayNeedCleanUp(run)) return
     const expected = this.#expected.get(run)
     if (expected?.generation === (run.steps?.generation ?? 0)) {
@@ -76,7 +81,7 @@ export class CleanUps {
     const cancelled = this.#cancelled.get(run)
     if (cancelled === undefined || steps === undefined || steps.version === 0) return []
     const definition = cleanUpDefinition(run, this.#parts.now())
-    this.#coming.set(definitionIdOf(new ByteReader(definition)), { cancelled, steps })
+    this.#pending.set(definitionIdOf(new ByteReader(definition)), { cancelled, steps })
     return [definition]
   }
 
@@ -89,9 +94,11 @@ export class CleanUps {
   ): void {
     const id = definitionIdOf(new ByteReader(definition))
     const cancelled: Cancelled = { reason: 'cancelled', attempt: 'elsewhere', cleanUp: undefined }
-    this.#coming.set(id, { cancelled, steps: stepsOf(generation, entries) })
-    this.#parts.commitLog().together(task, () => this.#parts.host.followUps.followUp(definition, task.range))
-    this.#coming.delete(id)
+    this.#pending.set(id, { cancelled, steps: stepsOf(generation, entries) })
+    this.#parts
+      .commitLog()
+      .atomically(task, () => this.#parts.host.followUps.followUp(definition, task.range))
+    this.#pending.delete(id)
   }
 
   /** Remembers steps that another node has completed, in case the run is cancelled before replication delivers them. */
@@ -109,41 +116,42 @@ export class CleanUps {
 
   /** Opens the run of a newly created cleanup task. */
   begin(record: LiveRecord): void {
-    const { cancelled, steps: kept } = this.#coming.get(record.id) ?? {}
-    this.#coming.delete(record.id)
-    if (cancelled === undefined || kept === undefined) return this.#lifecycle.expiry.drop(record)
+    const { cancelled, steps: original } = this.#pending.get(record.id) ?? {}
+    this.#pending.delete(record.id)
+    if (cancelled === undefined || original === undefined) return this.#lifecycle.expiry.drop(record)
     const now = this.#parts.now()
     const steps = new Steps()
-    steps.generation = kept.generation
-    for (const entry of kept.values())
+    steps.generation = original.generation
+    for (const entry of original.values())
       if (entry.state !== 'open' && entry.kind !== 'message' && entry.kind !== 'failure') steps.add(entry)
     const body = jsonBody({ name: 'CarillonError', code: 'ABORTED', message: ABORT_TEXT[cancelled.reason] })
-    steps.add({ ...STEP_ENTRY, kind: 'failure', key: '', state: 'done', at: now, body })
-    steps.add(noted(steps, NOTE.cleanUp, true))
-    if (kept.open().some(({ kind }) => ASKED.includes(kind))) steps.add(noted(steps, NOTE.waited, true))
+    steps.add({ ...STEP_ENTRY_DEFAULTS, kind: 'failure', key: '', state: 'done', at: now, body })
+    steps.add(noteEntry(steps, NOTE.cleanUp, true))
+    if (original.open().some(({ kind }) => CALL_KINDS.includes(kind)))
+      steps.add(noteEntry(steps, NOTE.waited, true))
     const run = new LiveRun(record, record.nextAt, false)
     openRun(record, run, NEVER)
-    const retryAt = cancelled.attempt === undefined ? now : now + PATIENCE_MS
+    const retryAt = cancelled.attempt === undefined ? now : now + CLEANUP_WAIT_MS
     Object.assign(run, { steps, state: 'waiting', startedAt: now, retryAt })
     if (cancelled.attempt === 'here') {
       cancelled.cleanUp = run
       record.pins++
-      this.#early.add(run)
+      this.#awaitingAttempt.add(run)
     }
     this.#lifecycle.writer.writeRun(run)
     this.#lifecycle.settle(record)
   }
 
   /** Postpones the cleanup and returns true if the cancelled attempt's handler is still running. */
-  putsOff(run: LiveRun): boolean {
-    if (!this.#early.has(run)) return false
-    run.retryAt = this.#parts.now() + PATIENCE_MS
+  postponeIfBlocked(run: LiveRun): boolean {
+    if (!this.#awaitingAttempt.has(run)) return false
+    run.retryAt = this.#parts.now() + CLEANUP_WAIT_MS
     this.#lifecycle.writer.writeRun(run)
     return true
   }
 
   /** Records the steps that a handler finished after its run was cancelled. */
-  saidLate(run: LiveRun, generation: number, entries: readonly StepEntry[]): void {
+  addLateSteps(run: LiveRun, generation: number, entries: readonly StepEntry[]): void {
     const { ownership, commitLog, host } = this.#parts
     const cancelled = this.#cancelled.get(run)
     if (cancelled?.attempt !== 'here' || !ownership().ownsTask(run.record)) return
@@ -152,7 +160,7 @@ export class CleanUps {
       const steps = stepsOf(generation, entries.filter(isBeginning))
       const { range } = run.record
       for (const definition of this.definitionOf(run, steps))
-        commitLog().together(run.record, () => host.followUps.followUp(definition, range))
+        commitLog().atomically(run.record, () => host.followUps.followUp(definition, range))
     }
     if (cancelled.cleanUp !== undefined) this.addSteps(cancelled.cleanUp, generation, entries)
   }
@@ -162,14 +170,14 @@ export class CleanUps {
     if (cleanUp.steps?.generation !== generation || cleanUp.record.gone) return
     this.#addCompleted(cleanUp, cleanUp.steps, entries)
     // If a second owner rewrote the unchanged run state, replicas would disagree about its writer.
-    this.#lifecycle.writer.writeNews(cleanUp)
+    this.#lifecycle.writer.writeIncoming(cleanUp)
   }
 
   /** A stored result is never replaced, because the entries may come from a superseded attempt. */
   #addCompleted(run: LiveRun, steps: Steps, entries: Iterable<StepEntry>): void {
     for (const entry of entries) {
       const hasResult = entry.kind !== 'begin' && steps.get(entry.kind, entry.key)?.state === 'done'
-      if (isCompleted(entry) && !hasResult) this.#pieces.add(run, steps, entry)
+      if (isCompleted(entry) && !hasResult) this.#chunks.add(run, steps, entry)
     }
   }
 
@@ -179,7 +187,7 @@ export class CleanUps {
     this.#cancelled.delete(run)
     if (cleanUp === undefined) return
     const { record } = cleanUp
-    this.#early.delete(cleanUp)
+    this.#awaitingAttempt.delete(cleanUp)
     record.pins--
     if (record.gone || cleanUp.state !== 'waiting' || !this.#parts.ownership().ownsTask(record)) return
     cleanUp.retryAt = this.#parts.now()
@@ -209,7 +217,7 @@ export function cleanUpDefinition(run: LiveRun, at: number): Uint8Array {
     payload: definition.hasPayload ? utf8Of(definition.payload) : undefined,
     extras: { cleansUp: { task, life, firstLife, instant } },
   } as const
-  writeDefinition(out, input, callerOf(`${runId} clean-up`), 1)
+  writeDefinition(out, input, callerIdOfRun(`${runId} clean-up`), 1)
   return out.take()
 }
 

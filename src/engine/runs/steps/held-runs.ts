@@ -12,33 +12,33 @@ import type { Timer } from '../../../ports/clock.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 
-interface Known {
+interface HeldRun {
   readonly task: string
   readonly range: number
   readonly hold: Hold
   readonly seenAt: number
 }
 
-interface OfHandler {
+interface HandlerHeldRuns {
   /** The handler's held runs, by run ID. */
-  readonly runs: Map<string, Known>
-  toldAt: number
+  readonly runs: Map<string, HeldRun>
+  reportedAt: number
 }
 
 /** Maximum tracked runs per handler. Further runs are not counted, and resume only through their periodic recheck. */
 const RUNS_MAX = 100_000
 /** A run that has not been rechecked for this long is assumed to be paused or to have resumed elsewhere. */
-const SEEN_MS = 600_000
+const STALE_AFTER_MS = 600_000
 /** The minimum interval between `held` events for one handler. */
-const TOLD_MS = 60_000
+const REPORT_INTERVAL_MS = 60_000
 /** Workers that register within this time cause only one wake-up. */
-const WAKE_MS = 200
-const WAKE_PAGE = 500
+const WAKE_DEBOUNCE_MS = 200
+const WAKE_BATCH_SIZE = 500
 
 export class HeldRuns {
   readonly #parts: RunContext
   readonly #settle: (record: LiveRecord) => void
-  readonly #byHandler = new Map<string, OfHandler>()
+  readonly #byHandler = new Map<string, HandlerHeldRuns>()
   readonly #changed = new Set<string>()
   #timer: Timer | undefined
   #isStopped = false
@@ -54,15 +54,15 @@ export class HeldRuns {
     const { id: task, range, life, firstLife } = record
     const { name } = record.definition
     const run = runIdOf(task, life, firstLife, instant)
-    const known = this.#byHandler.get(name) ?? { runs: new Map(), toldAt: Number.NEGATIVE_INFINITY }
+    const known = this.#byHandler.get(name) ?? { runs: new Map(), reportedAt: Number.NEGATIVE_INFINITY }
     const now = this.#parts.now()
     const isNew = !known.runs.has(run)
     if (hold === undefined) known.runs.delete(run)
     else if (!isNew || known.runs.size < RUNS_MAX) known.runs.set(run, { task, range, hold, seenAt: now })
     if (known.runs.size === 0) this.#byHandler.delete(name)
     else this.#byHandler.set(name, known)
-    if (hold === undefined || !isNew || now - known.toldAt < TOLD_MS) return
-    known.toldAt = now
+    if (hold === undefined || !isNew || now - known.reportedAt < REPORT_INTERVAL_MS) return
+    known.reportedAt = now
     this.#parts.events.record({ type: 'held', task, name, run, text: holdText(hold) })
   }
 
@@ -70,10 +70,10 @@ export class HeldRuns {
   views(): HeldView[] {
     const { now, ownership } = this.#parts
     return [...this.#byHandler].flatMap(([name, { runs }]) => {
-      let first: [string, Known] | undefined
+      let first: [string, HeldRun] | undefined
       for (const each of runs) {
         const [run, { range, seenAt, hold }] = each
-        if (!ownership().owns(range) || now() - seenAt > SEEN_MS) runs.delete(run)
+        if (!ownership().owns(range) || now() - seenAt > STALE_AFTER_MS) runs.delete(run)
         else if (first === undefined || hold.since < first[1].hold.since) first = each
       }
       if (first === undefined) return []
@@ -87,7 +87,7 @@ export class HeldRuns {
     const name = handlerOf(queue)
     if (!this.#byHandler.has(name) || this.#isStopped) return
     this.#changed.add(name)
-    this.#timer ??= this.#parts.clock.setTimer(WAKE_MS, () => {
+    this.#timer ??= this.#parts.clock.setTimer(WAKE_DEBOUNCE_MS, () => {
       this.#timer = undefined
       const runs = [...this.#changed].flatMap(each => [...(this.#byHandler.get(each)?.runs.values() ?? [])])
       this.#changed.clear()
@@ -98,8 +98,8 @@ export class HeldRuns {
 
   async #wake(ids: readonly string[]): Promise<void> {
     const { store, ownership, now } = this.#parts
-    for (let from = 0; from < ids.length; from += WAKE_PAGE)
-      for (const record of await store.loadForEngine(ids.slice(from, from + WAKE_PAGE))) {
+    for (let from = 0; from < ids.length; from += WAKE_BATCH_SIZE)
+      for (const record of await store.loadForEngine(ids.slice(from, from + WAKE_BATCH_SIZE))) {
         if (this.#isStopped) return
         if (record === undefined || record.gone || record.paused || !ownership().ownsTask(record)) continue
         const held = record.runs.filter(run => holdOf(run) !== undefined && record.isOpen(run))

@@ -7,7 +7,7 @@
  */
 
 import { utf8Of } from '../../../lib/bytes.ts'
-import { isHeir } from '../../../model/task/inheritance.ts'
+import { shouldInherit } from '../../../model/task/inheritance.ts'
 import {
   type ChildNotice,
   type InheritanceNotice,
@@ -16,25 +16,25 @@ import {
   isInheritance,
   isInquiry,
   isSweep,
-  targetOf,
+  noticeTargetOf,
 } from '../../../model/task/notices.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
 import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
-import { isOver } from '../../../model/task/transitions.ts'
+import { isTaskFinished } from '../../../model/task/transitions.ts'
 import { ENDED_RUNS_MAX } from '../../store/fold.ts'
 import { type InheritanceParts, inherit, reopen } from '../inheritance.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
 import { type Children, lacksFailure } from './children.ts'
-import type { Pieces } from './pieces.ts'
+import type { ResultChunks } from './pieces.ts'
 
 interface NoticesParts extends InheritanceParts, RunContext {
   readonly children: Children
-  readonly pieces: Pieces
+  readonly chunks: ResultChunks
   /** Calls back after a short delay, for example to retry a failed read. */
-  readonly askAgain: (ask: () => void) => void
+  readonly retryLater: (retry: () => void) => void
 }
 
 interface ChildState {
@@ -55,9 +55,9 @@ export class Notices {
   /** The notices to execute after this turn. Execution is deferred, because a change may still be in progress. */
   #waiting: LiveRecord[] = []
   /** The notices that are waiting to execute or are loading their target. */
-  readonly #taken = new Set<LiveRecord>()
+  readonly #inProgress = new Set<LiveRecord>()
   /** Retry requests that could not resume their failed child, and so run as ordinary tasks. */
-  readonly #alone = new WeakSet<LiveRecord>()
+  readonly #runAsTasks = new WeakSet<LiveRecord>()
 
   constructor(parts: NoticesParts) {
     this.#parts = parts
@@ -65,33 +65,33 @@ export class Notices {
 
   /** Schedules a notice or retry request for execution. Returns false if the record must run as an ordinary task. */
   take(record: LiveRecord): boolean {
-    if (this.#alone.has(record)) return false
+    if (this.#runAsTasks.has(record)) return false
     const { now, host, clock } = this.#parts
     const isPostponed = record.next > record.definition.at
     if ((isPostponed || isSweep(record.definition)) && record.nextAt > now()) host.recordCache.rearm(record)
-    else if (!this.#taken.has(record)) {
-      this.#taken.add(record)
-      if (this.#waiting.push(record) === 1) clock.defer(() => this.#takeWaiting())
+    else if (!this.#inProgress.has(record)) {
+      this.#inProgress.add(record)
+      if (this.#waiting.push(record) === 1) clock.defer(() => this.#executeWaiting())
     }
     return true
   }
 
-  #takeWaiting(): void {
+  #executeWaiting(): void {
     const waiting = this.#waiting
     this.#waiting = []
     for (const record of waiting) {
       const { id, definition } = record
       const again = definition.extras?.again
       if (isSweep(definition)) this.#read(record, () => this.#sweep(record))
-      else if (isInquiry(definition)) this.#read(record, () => this.#answer(record))
+      else if (isInquiry(definition)) this.#read(record, () => this.#respondToInquiry(record))
       else if (mayReopen(record)) this.#read(record, () => this.#trigger(record))
-      else if (again !== undefined) this.#read(record, () => this.#askAgain(record, again))
+      else if (again !== undefined) this.#read(record, () => this.#retryChild(record, again))
       else {
-        const target = this.#parts.store.peek(targetOf(id))
-        if (target === undefined) this.#read(record, () => this.#tellStored(record))
+        const target = this.#parts.store.peek(noticeTargetOf(id))
+        if (target === undefined) this.#read(record, () => this.#loadAndDeliver(record))
         else {
-          this.#taken.delete(record)
-          this.#tell(record, target === 'absent' ? undefined : target)
+          this.#inProgress.delete(record)
+          this.#deliver(record, target === 'absent' ? undefined : target)
         }
       }
     }
@@ -99,31 +99,31 @@ export class Notices {
 
   /** Pins the record while `read` loads data, and then calls the function that `read` resolves to. */
   #read(record: LiveRecord, read: () => Promise<() => void>): void {
-    const { askAgain, lifecycle } = this.#parts
+    const { retryLater, lifecycle } = this.#parts
     record.pins++
     const then = (act: () => void): void => {
       record.pins--
-      this.#taken.delete(record)
+      this.#inProgress.delete(record)
       act()
       this.#parts.requestTurnEnd()
     }
-    read().then(then, () => askAgain(() => then(() => lifecycle.settle(record))))
+    read().then(then, () => retryLater(() => then(() => lifecycle.settle(record))))
   }
 
   /** Rechecks the notice after a read, during which it may have been dropped or moved to another owner. */
   #isOurs(record: LiveRecord): boolean {
-    return !this.#parts.store.working(record).gone && this.#parts.ownership().ownsTask(record)
+    return !this.#parts.store.workingCopyOf(record).gone && this.#parts.ownership().ownsTask(record)
   }
 
   /** Returns the task that the notice changes, or undefined if this node cannot change it now. */
   #subjectFor(record: LiveRecord, id: string): OwnedTask | undefined {
-    const { store, ownership, askAgain, lifecycle } = this.#parts
+    const { store, ownership, retryLater, lifecycle } = this.#parts
     if (!this.#isOurs(record)) return undefined
     const subject = store.subjectOf(id)
     // A notice for a strict task is adopted again when a tenure begins.
     if (!ownership().ownsTask(subject)) return undefined
     if (!store.isBeingCreated(id)) return subject
-    askAgain(() => lifecycle.settle(record))
+    retryLater(() => lifecycle.settle(record))
     return undefined
   }
 
@@ -133,37 +133,37 @@ export class Notices {
     return record === 'absent' || record?.gone === true ? undefined : record
   }
 
-  async #tellStored(record: LiveRecord): Promise<() => void> {
-    const id = targetOf(record.id)
+  async #loadAndDeliver(record: LiveRecord): Promise<() => void> {
+    const id = noticeTargetOf(record.id)
     const [target] = await this.#parts.store.loadForEngine([id])
-    return () => this.#tell(record, this.#current(id, target))
+    return () => this.#deliver(record, this.#current(id, target))
   }
 
   /** An inherited trigger also runs if its one-off task has finished. */
   async #trigger(record: LiveRecord): Promise<() => void> {
     const { store, commitLog, lifecycle } = this.#parts
-    const id = targetOf(record.id)
+    const id = noticeTargetOf(record.id)
     const [read] = await store.loadForEngine([id])
     const ended = read === undefined ? await store.endedRuns(id, undefined, ENDED_RUNS_MAX) : []
     return () => {
       const target = this.#current(id, read)
-      if (target !== undefined) return this.#tell(record, target)
+      if (target !== undefined) return this.#deliver(record, target)
       // The task has finished during the read.
       if (read !== undefined) return lifecycle.settle(record)
       const subject = this.#subjectFor(record, id)
       if (subject === undefined) return
-      commitLog().together(subject, () =>
-        this.#tell(record, reopen(this.#parts, noticeIn(record) as InheritanceNotice, ended)),
+      commitLog().atomically(subject, () =>
+        this.#deliver(record, reopen(this.#parts, decodeNotice(record) as InheritanceNotice, ended)),
       )
     }
   }
 
-  #tell(record: LiveRecord, target: LiveRecord | undefined): void {
+  #deliver(record: LiveRecord, target: LiveRecord | undefined): void {
     const { commitLog, lifecycle, ownership, now } = this.#parts
-    const subject = this.#subjectFor(record, targetOf(record.id))
+    const subject = this.#subjectFor(record, noticeTargetOf(record.id))
     if (subject === undefined) return
     const ageMs = now() - record.hlc / 1000
-    commitLog().together(subject, () => {
+    commitLog().atomically(subject, () => {
       const isResolved =
         target === undefined || target.gone ? this.#hasTargetEnded(record) : this.#apply(record, target)
       if (isResolved || !ownership().mayLackChanges(record.range, ageMs)) lifecycle.expiry.drop(record)
@@ -177,17 +177,17 @@ export class Notices {
     const { lifecycle, children } = this.#parts
     if (isCancel(record.definition)) lifecycle.cancellation.cancelUnlessFinished(target)
     else if (isInheritance(record.definition)) {
-      const notice = noticeIn(record) as InheritanceNotice
+      const notice = decodeNotice(record) as InheritanceNotice
       // The writer may know the surviving generation from an unfinished range copy, which causal order does not cover.
       if (target.life < notice.parent.life) return false
-      if (isHeir(target, notice, record.definition.madeAt)) inherit(this.#parts, target, notice)
-    } else return children.ended(target, noticeIn(record))
+      if (shouldInherit(target, notice, record.definition.madeAt)) inherit(this.#parts, target, notice)
+    } else return children.ended(target, decodeNotice(record))
     return true
   }
 
   #hasTargetEnded(record: LiveRecord): boolean {
-    const life = this.#parts.store.lastLifeOf(targetOf(record.id))
-    return life !== undefined && (isCancel(record.definition) || life >= noticeIn(record).parent.life)
+    const life = this.#parts.store.lastGenerationOf(noticeTargetOf(record.id))
+    return life !== undefined && (isCancel(record.definition) || life >= decodeNotice(record).parent.life)
   }
 
   #postpone(record: LiveRecord, ageMs: number): void {
@@ -199,18 +199,18 @@ export class Notices {
   }
 
   async #sweep(record: LiveRecord): Promise<() => void> {
-    await this.#parts.pieces.sweep(record, noticeIn(record).parent)
+    await this.#parts.chunks.sweep(record, decodeNotice(record).parent)
     return () => undefined
   }
 
   /** Answers an inquiry from the committed state of the child. A child that has not ended will report its end itself. */
-  async #answer(record: LiveRecord): Promise<() => void> {
+  async #respondToInquiry(record: LiveRecord): Promise<() => void> {
     const { store, lifecycle, children, ownership, now } = this.#parts
-    const { inquirer, again } = noticeIn(record) as InquiryNotice
-    let state = await this.#stateOfChild(record.range, targetOf(record.id))
+    const { inquirer, again } = decodeNotice(record) as InquiryNotice
+    let state = await this.#stateOfChild(record.range, noticeTargetOf(record.id))
     if (again !== undefined && !state.isPending && state.run === undefined) {
       // A retry request normally has no end of its own. Until the request is executed, the child still has its previous failure.
-      const wasExecuted = store.lastLifeOf(state.id) !== undefined
+      const wasExecuted = store.lastGenerationOf(state.id) !== undefined
       const retried = await this.#stateOfChild(record.range, again)
       const isRetried = noteOf(retried.run?.steps, NOTE.retriedAs) === inquirer.child
       const isOverdue = now() - record.hlc / 1000 >= END_LOST_MS
@@ -223,8 +223,10 @@ export class Notices {
       const ageMs = now() - record.hlc / 1000
       if (run === undefined && (ageMs < END_LOST_MS || ownership().mayLackChanges(record.range, ageMs)))
         return this.#postpone(record, ageMs)
-      lifecycle.writer.writeWith({ record }, [children.answer(inquirer, id, run, child)], () =>
-        lifecycle.expiry.drop(record),
+      lifecycle.writer.writeWithFollowUps(
+        { record },
+        [children.inquiryResponse(inquirer, id, run, child)],
+        () => lifecycle.expiry.drop(record),
       )
     }
   }
@@ -232,7 +234,7 @@ export class Notices {
   async #stateOfChild(range: number, id: string): Promise<ChildState> {
     const { store } = this.#parts
     const [child] = await store.loadStored([id])
-    const isPending = child !== undefined && !isOver(child)
+    const isPending = child !== undefined && !isTaskFinished(child)
     // An ended record can outlive its entry in the recent results.
     const retained = child ?? store.stored(range, id)
     const run = isPending ? undefined : (retained?.runs.at(-1) ?? (await store.lastRuns([id]))[0]?.run)
@@ -240,7 +242,7 @@ export class Notices {
     return { id, child, isPending, run }
   }
 
-  async #askAgain(record: LiveRecord, id: string): Promise<() => void> {
+  async #retryChild(record: LiveRecord, id: string): Promise<() => void> {
     const { store, commitLog, lifecycle, children, ownership, now } = this.#parts
     const [read] = await store.loadForEngine([id])
     // The history does not have the end of a strict child until that end is committed.
@@ -256,11 +258,11 @@ export class Notices {
       if (
         failed !== undefined &&
         lacksFailure(record, failed) &&
-        (!isOver(failed) || ownership().mayLackChanges(record.range, ageMs))
+        (!isTaskFinished(failed) || ownership().mayLackChanges(record.range, ageMs))
       )
         return this.#postpone(record, ageMs)
-      commitLog().together(isStrict(record.definition.policy) ? record : subject, () => {
-        if (!children.askAgain(record, failed, last?.run)) this.#alone.add(record)
+      commitLog().atomically(isStrict(record.definition.policy) ? record : subject, () => {
+        if (!children.executeRetryRequest(record, failed, last?.run)) this.#runAsTasks.add(record)
       })
       if (failed !== undefined) lifecycle.settle(failed)
       lifecycle.settle(record)
@@ -268,10 +270,12 @@ export class Notices {
   }
 }
 
-function noticeIn({ definition }: LiveRecord): ChildNotice {
+function decodeNotice({ definition }: LiveRecord): ChildNotice {
   return JSON.parse(utf8Of(definition.payload)) as ChildNotice
 }
 
 function mayReopen(record: LiveRecord): boolean {
-  return isInheritance(record.definition) && (noticeIn(record) as InheritanceNotice).definition !== undefined
+  return (
+    isInheritance(record.definition) && (decodeNotice(record) as InheritanceNotice).definition !== undefined
+  )
 }

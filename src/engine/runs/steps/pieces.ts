@@ -16,14 +16,14 @@ import { isStrict } from '../../../model/task/policy.ts'
 import { TaskRecord } from '../../../model/task/record.ts'
 import type { StepEntry } from '../../../model/task/steps/entries.ts'
 import {
-  fromPieces,
-  inPieces,
-  isInPieces,
-  needsPieces,
-  type PiecesOwner,
-  pieceIds,
-  pieceOf,
-  piecesHead,
+  type ChunkOwner,
+  chunkDefinition,
+  chunkIdPrefix,
+  chunkIdsOf,
+  fromChunks,
+  isChunked,
+  needsChunking,
+  toChunks,
 } from '../../../model/task/steps/pieces.ts'
 import type { Steps } from '../../../model/task/steps.ts'
 import type { RunContext } from '../lifecycle/host.ts'
@@ -33,7 +33,7 @@ import type { LiveRecord, LiveRun } from '../live-run.ts'
 const PAGE_MIN = 16
 const PAGE_MAX = 1024
 
-export class Pieces {
+export class ResultChunks {
   readonly #parts: RunContext
   readonly #drop: (record: LiveRecord) => void
 
@@ -50,12 +50,12 @@ export class Pieces {
     const { record } = run
     let recordBytes = 0
     if (entry.body.length > 0) for (const each of record.runs) recordBytes += each.steps?.recordBytes ?? 0
-    if (!needsPieces(entry, recordBytes)) return steps.add(entry)
-    const cut = inPieces(entry, steps.generation)
-    if (!steps.add(cut.entry)) return false
-    this.#parts.commitLog().together(record, () => {
-      for (const [n, id] of pieceIds(ownerOf(run), cut.entry).entries())
-        this.#write(id, record.range, cut.payloads[n] as string)
+    if (!needsChunking(entry, recordBytes)) return steps.add(entry)
+    const chunked = toChunks(entry, steps.generation)
+    if (!steps.add(chunked.entry)) return false
+    this.#parts.commitLog().atomically(record, () => {
+      for (const [n, id] of chunkIdsOf(ownerOf(run), chunked.entry).entries())
+        this.#write(id, record.range, chunked.payloads[n] as string)
     })
     return true
   }
@@ -63,13 +63,19 @@ export class Pieces {
   #write(id: string, range: number, payload: string): void {
     const { store, now, hlc, host } = this.#parts
     if (store.inMemory(id) !== undefined) return
-    const before = store.lastLifeOf(id)
+    const before = store.lastGenerationOf(id)
     const life = Math.max(Math.floor(now()), (before ?? 0) + 1)
-    const piece = new TaskRecord<LiveRun>(id, range, life, before === undefined, pieceOf(id, payload, now()))
-    piece.hlc = hlc()
-    piece.actor = store.actorOf(piece)
-    store.created(piece)
-    host.recordCache.rearm(piece)
+    const chunk = new TaskRecord<LiveRun>(
+      id,
+      range,
+      life,
+      before === undefined,
+      chunkDefinition(id, payload, now()),
+    )
+    chunk.hlc = hlc()
+    chunk.actor = store.actorOf(chunk)
+    store.created(chunk)
+    host.recordCache.rearm(chunk)
   }
 
   /** Returns the entries with their bodies reassembled from chunks. */
@@ -77,12 +83,12 @@ export class Pieces {
     const { store } = this.#parts
     const owner = ownerOf(run)
     const texts = new Map<string, string>()
-    for (const piece of await store.loadForEngine(entries.flatMap(entry => pieceIds(owner, entry)))) {
-      if (piece === undefined) continue
-      texts.set(piece.id, utf8Of(piece.definition.payload).slice(1, -1))
-      store.release(piece)
+    for (const chunk of await store.loadForEngine(entries.flatMap(entry => chunkIdsOf(owner, entry)))) {
+      if (chunk === undefined) continue
+      texts.set(chunk.id, utf8Of(chunk.definition.payload).slice(1, -1))
+      store.release(chunk)
     }
-    return entries.map(entry => fromPieces(owner, entry, id => texts.get(id)))
+    return entries.map(entry => fromChunks(owner, entry, id => texts.get(id)))
   }
 
   /**
@@ -90,7 +96,7 @@ export class Pieces {
    * chunks.
    */
   sweepOf(run: LiveRun, at = this.#parts.now()): Uint8Array[] {
-    if (run.steps === undefined || run.steps.inPiecesCount === 0) return []
+    if (run.steps === undefined || run.steps.chunkedCount === 0) return []
     const { task, life, firstLife, instant } = ownerOf(run)
     const child = cleanUpIdOf(task, runIdOf(task, life, firstLife, instant))
     const from = `${run.record.id} ${life} ${instant} ${run.steps.generation} ${run.retryRound} ${run.state} ${at}`
@@ -104,41 +110,41 @@ export class Pieces {
   async sweep(notice: LiveRecord, owner: ParentRun): Promise<void> {
     const { store, ownership } = this.#parts
     const { range } = notice
-    const head = piecesHead(owner)
+    const head = chunkIdPrefix(owner)
     for (let [after, limit] = [head, PAGE_MIN]; ; limit = Math.min(PAGE_MAX, 2 * limit)) {
       const { records, end } = await store.page({ range, id: after }, limit, range)
       const ids = records.map(({ id }) => id).filter(id => id.startsWith(head))
-      const [task, cleanUp, ...pieces] = await store.loadForEngine([owner.task, owner.child, ...ids])
+      const [task, cleanUp, ...chunks] = await store.loadForEngine([owner.task, owner.child, ...ids])
       const subject =
         [owner.task, owner.child]
           .map(id => store.subjectOf(id))
           .find(({ definition }) => isStrict(definition.policy)) ?? notice
       if (notice.gone || !ownership().ownsTask(subject)) return
-      const named = new Set(
-        [task, cleanUp].flatMap(each => (each?.gone === false ? each.runs.flatMap(piecesOf) : [])),
+      const referenced = new Set(
+        [task, cleanUp].flatMap(each => (each?.gone === false ? each.runs.flatMap(referencedChunkIds) : [])),
       )
-      for (const piece of pieces) {
-        if (piece === undefined || piece.gone) continue
-        if (named.has(piece.id)) store.release(piece)
-        else this.#parts.commitLog().together(subject, () => this.#drop(piece))
+      for (const chunk of chunks) {
+        if (chunk === undefined || chunk.gone) continue
+        if (referenced.has(chunk.id)) store.release(chunk)
+        else this.#parts.commitLog().atomically(subject, () => this.#drop(chunk))
       }
       if (end === undefined || !end.id.startsWith(head))
-        return this.#parts.commitLog().together(subject, () => this.#drop(notice))
+        return this.#parts.commitLog().atomically(subject, () => this.#drop(notice))
       after = end.id
     }
   }
 }
 
 /** Returns the run under which the chunks are stored. A cleanup shares the chunks of the cancelled run. */
-function ownerOf({ record, instant }: LiveRun): PiecesOwner & Pick<LiveRecord, 'life' | 'firstLife'> {
+function ownerOf({ record, instant }: LiveRun): ChunkOwner & Pick<LiveRecord, 'life' | 'firstLife'> {
   const { id: task, life, firstLife, definition } = record
   return definition.extras?.cleansUp ?? { task, life, firstLife, instant }
 }
 
 /** Returns the IDs of the chunks that the run still needs. A failed run needs its results for a retry. */
-export function piecesOf(run: LiveRun): string[] {
+export function referencedChunkIds(run: LiveRun): string[] {
   const { record, state, steps } = run
-  const isKept = record.isOpen(run) || state === 'failed' || state === 'unknown'
-  if (!isKept || steps === undefined || steps.inPiecesCount === 0) return []
-  return [...steps.values()].filter(isInPieces).flatMap(entry => pieceIds(ownerOf(run), entry))
+  const needsResults = record.isOpen(run) || state === 'failed' || state === 'unknown'
+  if (!needsResults || steps === undefined || steps.chunkedCount === 0) return []
+  return [...steps.values()].filter(isChunked).flatMap(entry => chunkIdsOf(ownerOf(run), entry))
 }

@@ -10,29 +10,29 @@ import { ByteReader } from '../../../lib/bytes.ts'
 import { Definition } from '../../../model/task/definition.ts'
 import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
-import { ASKED } from '../../../model/task/steps/entries.ts'
-import type { CallAnswers, CallRequest } from '../../../model/wire/calls.ts'
-import { byClock, decodeSteps, encodeSteps, type StepsMessage } from '../../../model/wire/steps.ts'
+import { CALL_KINDS } from '../../../model/task/steps/entries.ts'
+import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
+import { decodeSteps, encodeSteps, type StepsMessage, shiftToClock } from '../../../model/wire/steps.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRun } from '../live-run.ts'
 import {
+  CLEANUP_WAIT_MS,
   type CleanUps,
   cleanUpDefinition,
   isBeginning,
   isCompleted,
   mayNeedCleanUp,
-  PATIENCE_MS,
 } from './clean-ups.ts'
 
 type Request = CallRequest<'remote-steps'>
-type State = CallAnswers['remote-steps']['state']
+type State = CallResponses['remote-steps']['state']
 
 interface RemoteStepsParts extends RunContext {
   readonly lifecycle: Pick<FeatureLifecycle, 'withdrawRun'>
   readonly cleanUps: CleanUps
   /** Calls back after a short delay. */
-  readonly askAgain: (ask: () => void) => void
+  readonly retryLater: (retry: () => void) => void
 }
 
 /** How many recent runs are searched for the cancelled run. */
@@ -58,7 +58,7 @@ export class RemoteSteps {
     if (!store.options.replicated || !mayNeedCleanUp(run)) return
     const entries = message.entries.filter(isCompleted)
     const isFirst = entries.some(isBeginning)
-    if (!isFirst && !entries.some(({ kind }) => ASKED.includes(kind))) return
+    if (!isFirst && !entries.some(({ kind }) => CALL_KINDS.includes(kind))) return
     // A strict attempt also stages its steps as reports, but a report cannot create the clean-up.
     if (run.isFenced && !isCancelled && !isFirst) return
     const { id, life, firstLife } = run.record
@@ -70,7 +70,7 @@ export class RemoteSteps {
       steps: base64Of(encodeSteps({ ...message, entries, children: [] })),
       cleanUp: isFirst ? base64Of(cleanUpDefinition(run, now())) : undefined,
     }
-    const until = clock.monotonic() + PATIENCE_MS
+    const until = clock.monotonic() + CLEANUP_WAIT_MS
     const previous = this.#deliveries.get(run) ?? Promise.resolve()
     this.#deliveries.set(
       run,
@@ -79,10 +79,10 @@ export class RemoteSteps {
   }
 
   async #deliver(run: LiveRun, request: Request, isCancelled: boolean, until: number): Promise<void> {
-    const { clock, host, askAgain, lifecycle, requestTurnEnd } = this.#parts
+    const { clock, host, retryLater, lifecycle, requestTurnEnd } = this.#parts
     while (!this.#isStopped && clock.monotonic() < until) {
       const state = await host.sendSteps(request).then(
-        answer => answer.state,
+        response => response.state,
         // An owner of an earlier release rejects the method as invalid.
         (error: unknown): State => (isCarillonError(error, 'INVALID') ? 'over' : 'pending'),
       )
@@ -92,7 +92,7 @@ export class RemoteSteps {
         requestTurnEnd()
       }
       if (state !== 'pending' && !(state === 'running' && isCancelled)) return
-      await new Promise<void>(askAgain)
+      await new Promise<void>(retryLater)
     }
   }
 
@@ -110,7 +110,7 @@ export class RemoteSteps {
     if (this.#isStopped || !ownership().ownsTask(subject)) return 'pending'
 
     const { generation } = message
-    const entries = message.entries.map(entry => byClock(entry, message.now, now()))
+    const entries = message.entries.map(entry => shiftToClock(entry, message.now, now()))
     const record = store.inMemory(taskId)
     const run = record?.life === life && !record.gone ? record.findRun(instant) : undefined
     if (run?.record.isOpen(run) === true) {

@@ -15,15 +15,15 @@ import type { Tenure } from '../../../model/task/record.ts'
 import { keyPart } from '../../../model/task/staged.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
 import type { Dot } from '../../../model/task/versions.ts'
-import type { CallAnswers } from '../../../model/wire/calls.ts'
+import type { CallResponses } from '../../../model/wire/calls.ts'
 import { decodeSteps } from '../../../model/wire/steps.ts'
 import { stage, staged } from '../../store/staged-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { StrictInbox } from './inbox.ts'
 import type { StrictParts } from './parts.ts'
-import { type AttemptEvent, encodeReport, retained } from './report.ts'
+import { type AttemptEvent, cloneEvent, encodeReport } from './report.ts'
 
-interface Detached {
+interface DetachedAttempt {
   readonly run: LiveRun
   /** The latest report or the claim. The owner's response counts only if the owner has applied this change. */
   dot: Dot
@@ -47,7 +47,7 @@ export class AttemptHandover {
   readonly #parts: StrictParts
   readonly #inbox: StrictInbox
   /** The detached attempts by task ID and then by fencing token. */
-  readonly #detached = new Map<string, Map<number, Detached>>()
+  readonly #detached = new Map<string, Map<number, DetachedAttempt>>()
   /** Ranges in which reports of this node may still wait. */
   readonly #reported = new Set<number>()
   readonly #timer: EarliestTimer
@@ -68,12 +68,12 @@ export class AttemptHandover {
    * Sees each event of a strict attempt first. Returns true if the caller must not apply the event to the draft, because the attempt is
    * detached or a cancel of the run is proposed.
    */
-  diverts(run: LiveRun, given: AttemptEvent, fence = run.handedFence): boolean {
+  diverts(run: LiveRun, given: AttemptEvent, fence = run.dispatchedFence): boolean {
     if (this.#inbox.isAccepting) return false
     const tenure = run.record.tenure as Tenure
-    const event = retained(given)
+    const event = cloneEvent(given)
     const { attempt } = run
-    const enteredAt = run.steps?.enteredAt ?? 0
+    const enteredAt = run.steps?.attemptStartedAt ?? 0
     const isCancelled = isRunEnd(run.state)
     // The clean-up starts as soon as the attempt ends, so the step cannot wait for the commit of the cancel.
     if (isCancelled && tenure.isOpen && event.kind === 'steps')
@@ -101,11 +101,11 @@ export class AttemptHandover {
     for (const run of this.#parts.running()) if (run.record.tenure?.isOpen === false) this.#entryOf(run)
   }
 
-  #entryOf(run: LiveRun): Detached {
+  #entryOf(run: LiveRun): DetachedAttempt {
     const { id, range } = run.record
-    const ofTask = this.#detached.get(id) ?? new Map<number, Detached>()
+    const ofTask = this.#detached.get(id) ?? new Map<number, DetachedAttempt>()
     this.#detached.set(id, ofTask)
-    const known = ofTask.get(run.handedFence)
+    const known = ofTask.get(run.dispatchedFence)
     if (known?.run === run) return known
     const { actor, n } = this.#parts.store.stored(range, id)?.findRun(run.instant) ?? NO_DOT
     const entry = {
@@ -117,7 +117,7 @@ export class AttemptHandover {
       pollMs: 0,
       isPolling: false,
     }
-    ofTask.set(run.handedFence, entry)
+    ofTask.set(run.dispatchedFence, entry)
     this.#pollIn(entry, POLL_MS_MAX)
     return entry
   }
@@ -138,7 +138,7 @@ export class AttemptHandover {
     }
   }
 
-  #abort({ run }: Detached, isCancelled: boolean): void {
+  #abort({ run }: DetachedAttempt, isCancelled: boolean): void {
     if (run.place === 'sent')
       this.#parts.lifecycle.dispatcher.abort(run, isCancelled ? 'cancelled' : 'elsewhere')
   }
@@ -150,7 +150,7 @@ export class AttemptHandover {
     const { store, lifecycle, clock, ownership } = this.#parts
     const { id, range, definition } = run.record
     const { event, fence } = about
-    if (!ownership().keeps(range)) return
+    if (!ownership().isReplicaOf(range)) return
     const by = run.by && { node: run.by.node || (store.node ?? ''), worker: run.by.worker }
     const notes = event.kind === 'steps' ? undefined : run.notes
     const bytes = encodeReport({
@@ -164,24 +164,24 @@ export class AttemptHandover {
     const writer = store.actors.nameOf(store.identity.actor.index)
     const key = `${keyPart(fence)}-${writer}-${keyPart(++this.#reports)}`
     let last!: LiveRecord
-    this.#parts.commitLog().together(store.subjectIn(range, false), () => {
+    this.#parts.commitLog().atomically(store.subjectIn(range, false), () => {
       last = stage(store, range, { kind: 'report', key, bytes }, clock.now()).at(-1) as LiveRecord
     })
     store.journal.syncNext()
     this.#reported.add(range)
-    this.#timer.by(clock.monotonic() + POLL_MS_MAX)
-    this.#inbox.notice(range)
-    if (event.kind !== 'steps' || run.place !== 'sent' || run.handedFence !== fence) return
+    this.#timer.fireBy(clock.monotonic() + POLL_MS_MAX)
+    this.#inbox.scheduleProcessing(range)
+    if (event.kind !== 'steps' || run.place !== 'sent' || run.dispatchedFence !== fence) return
     const entry = this.#entryOf(run)
     entry.dot = { actor: last.dotActor, n: last.dotN }
     entry.unconfirmed = Math.max(entry.unconfirmed, decodeSteps(event.bytes).number)
     this.#pollIn(entry, POLL_MS_MIN)
   }
 
-  #pollIn(entry: Detached, ms: number): void {
+  #pollIn(entry: DetachedAttempt, ms: number): void {
     entry.pollMs = ms
     entry.pollAt = this.#parts.clock.monotonic() + ms
-    this.#timer.by(entry.pollAt)
+    this.#timer.fireBy(entry.pollAt)
   }
 
   #tick(): void {
@@ -190,68 +190,68 @@ export class AttemptHandover {
     // An older node may have become the owner since the report was written.
     for (const range of this.#reported)
       if (staged(store, range, 'report').length === 0) this.#reported.delete(range)
-      else this.#inbox.notice(range)
-    const due: Detached[] = []
+      else this.#inbox.scheduleProcessing(range)
+    const due: DetachedAttempt[] = []
     for (const [id, ofTask] of this.#detached) {
       for (const [fence, entry] of ofTask) {
         if (entry.run.place !== 'sent') ofTask.delete(fence)
-        else if (entry.pollAt > now) this.#timer.by(entry.pollAt)
+        else if (entry.pollAt > now) this.#timer.fireBy(entry.pollAt)
         else if (!entry.isPolling) due.push(entry)
       }
       if (ofTask.size === 0) this.#detached.delete(id)
     }
     due.sort((a, b) => a.pollAt - b.pollAt)
     for (const entry of due.splice(0, POLLS_MAX - this.#polls)) this.#poll(entry)
-    if (due.length > 0) this.#timer.by(now + POLL_MS_MAX / 10)
-    else if (this.#detached.size + this.#reported.size > 0) this.#timer.by(now + POLL_MS_MAX)
+    if (due.length > 0) this.#timer.fireBy(now + POLL_MS_MAX / 10)
+    else if (this.#detached.size + this.#reported.size > 0) this.#timer.fireBy(now + POLL_MS_MAX)
   }
 
   /** Only the owner knows whether reports were accepted. This node may no longer be a replica of the range. */
-  #poll(entry: Detached): void {
+  #poll(entry: DetachedAttempt): void {
     const { run, dot } = entry
     entry.isPolling = true
     this.#polls++
     // After an error the next poll asks again.
-    const asking = this.#ask(entry).catch(() => undefined)
-    this.#parts.store.mesh.afterRead(asking, answer => {
+    const query = this.#queryOwner(entry).catch(() => undefined)
+    this.#parts.store.mesh.afterRead(query, response => {
       entry.isPolling = false
       this.#polls--
       if (entry.dot !== dot) return this.#pollIn(entry, POLL_MS_MIN)
-      if (answer?.state === 'over' || answer?.state === 'cancelled')
-        this.#abort(entry, answer.state === 'cancelled')
-      else if (answer?.state === 'running' && run.place === 'sent') this.#confirm(entry, answer.news)
+      if (response?.state === 'over' || response?.state === 'cancelled')
+        this.#abort(entry, response.state === 'cancelled')
+      else if (response?.state === 'running' && run.place === 'sent') this.#confirm(entry, response.news)
       const backoffMs = Math.min(POLL_MS_MAX, Math.max(POLL_MS_MIN, 2 * entry.pollMs))
       this.#pollIn(entry, entry.unconfirmed > 0 ? backoffMs : POLL_MS_MAX)
     })
   }
 
-  async #ask({ run, dot }: Detached): Promise<CallAnswers['attempt']> {
+  async #queryOwner({ run, dot }: DetachedAttempt): Promise<CallResponses['attempt']> {
     const { store, lifecycle, ownership, commitLog, ask } = this.#parts
     const { range, id } = run.record
     const actor = dot.n === 0 ? '' : store.actors.nameOf(dot.actor)
     const request = {
       method: 'attempt',
       id: lifecycle.runId(run),
-      fence: run.handedFence,
+      fence: run.dispatchedFence,
       actor,
       n: dot.n,
     } as const
     if (!ownership().hasOlderOwner(range)) return ask<'attempt'>(request)
     // This node has written the steps itself (inbox.ts), so they count once they are replicated.
-    const answer = await this.#inbox.stateOf(request)
+    const response = await this.#inbox.stateOf(request)
     const position = commitLog().position()
     position.addAll(range, store.stored(range, id)?.dots ?? [])
     return new Promise((resolve, reject) =>
-      commitLog().committed(position, error => (error === undefined ? resolve(answer) : reject(error))),
+      commitLog().committed(position, error => (error === undefined ? resolve(response) : reject(error))),
     )
   }
 
-  #confirm(entry: Detached, news: string | null): void {
+  #confirm(entry: DetachedAttempt, news: string | null): void {
     const { lifecycle } = this.#parts
-    if (entry.unconfirmed > 0) lifecycle.steps.committed(entry.run, entry.unconfirmed)
+    if (entry.unconfirmed > 0) lifecycle.steps.acknowledge(entry.run, entry.unconfirmed)
     entry.unconfirmed = 0
     if (news !== null && news !== entry.news)
-      lifecycle.dispatcher.news(entry.run, Buffer.from(news, 'base64'))
+      lifecycle.dispatcher.sendStepUpdate(entry.run, Buffer.from(news, 'base64'))
     entry.news = news
   }
 }

@@ -12,8 +12,8 @@ import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { parseRunId } from '../../../model/task/ids.ts'
 import { keyPart, type StagedItem, stagedBytes, stagedItems } from '../../../model/task/staged.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
-import type { CallAnswers, CallRequest } from '../../../model/wire/calls.ts'
-import { encodeNews } from '../../../model/wire/steps.ts'
+import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
+import { encodeStepUpdate } from '../../../model/wire/steps.ts'
 import { staged, unstage } from '../../store/staged-records.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { StrictParts } from './parts.ts'
@@ -45,7 +45,7 @@ export class StrictInbox {
    * Schedules the range's staged records for processing. The work is deferred, because the caller may be in the middle
    * of applying a change.
    */
-  notice(range: number): void {
+  scheduleProcessing(range: number): void {
     const isActive = this.#active.has(range)
     if (!isActive && (this.#parts.store.stagedIn(range).size === 0 || this.#roleIn(range) === undefined))
       return
@@ -60,7 +60,7 @@ export class StrictInbox {
   }
 
   /** Returns the committed state of a detached attempt to the node that is running it. */
-  async stateOf({ id, fence, actor, n }: CallRequest<'attempt'>): Promise<CallAnswers['attempt']> {
+  async stateOf({ id, fence, actor, n }: CallRequest<'attempt'>): Promise<CallResponses['attempt']> {
     const { store, ownership } = this.#parts
     const { taskId = id, instant = 0 } = parseRunId(id) ?? {}
     const range = store.rangeOf(taskId)
@@ -75,9 +75,11 @@ export class StrictInbox {
       const isCancelled = last?.instant === instant && last.state === 'cancelled'
       return { state: isCancelled ? 'cancelled' : 'over', news: null }
     }
-    const entries = [...(run.steps?.came() ?? [])]
+    const entries = [...(run.steps?.incomingEntries() ?? [])]
     const news =
-      entries.length === 0 ? null : Buffer.from(encodeNews({ committed: 0, entries })).toString('base64')
+      entries.length === 0
+        ? null
+        : Buffer.from(encodeStepUpdate({ committed: 0, entries })).toString('base64')
     return { state: 'running', news }
   }
 
@@ -85,7 +87,7 @@ export class StrictInbox {
   #roleIn(range: number): 'holder' | 'direct' | undefined {
     const { store, ownership } = this.#parts
     if (ownership().ownsTask(store.subjectIn(range, true))) return 'holder'
-    return ownership().keeps(range) && ownership().hasOlderOwner(range) ? 'direct' : undefined
+    return ownership().isReplicaOf(range) && ownership().hasOlderOwner(range) ? 'direct' : undefined
   }
 
   #process(range: number): void {
@@ -104,11 +106,11 @@ export class StrictInbox {
     const tasks = inputs.flatMap(input => input.tasks)
     store.mesh.load(range, tasks, () => {
       const role = this.#roleIn(range)
-      if (role === 'holder') commitLog().together(store.subjectIn(range, true), accept)
+      if (role === 'holder') commitLog().atomically(store.subjectIn(range, true), accept)
       else if (role === 'direct') store.mesh.drafts.bypass(accept)
       const hasMore = this.#active.get(range) === true
       this.#active.delete(range)
-      if (hasMore) this.notice(range)
+      if (hasMore) this.scheduleProcessing(range)
     })
   }
 
@@ -120,7 +122,7 @@ export class StrictInbox {
   }
 
   #isWaiting({ isComplete, parts }: StagedItem<LiveRecord>): boolean {
-    return isComplete && parts.every(part => !this.#parts.store.working(part).gone)
+    return isComplete && parts.every(part => !this.#parts.store.workingCopyOf(part).gone)
   }
 
   #inputsOf(range: number): Input[] {
@@ -153,15 +155,15 @@ export class StrictInbox {
     const run = store.inMemory(report.task)?.runs.find(each => isAttempt(each, report.fence))
     if (run === undefined && event.kind === 'steps') {
       const [cleanUp] = store.inMemory(cleanUpIdOf(report.task, report.run))?.runs ?? []
-      if (cleanUp?.state === 'waiting') lifecycle.steps.reportedLate(cleanUp, event.bytes)
+      if (cleanUp?.state === 'waiting') lifecycle.steps.recordLateSteps(cleanUp, event.bytes)
     }
     if (run === undefined) return this.#reject(range, report)
-    if (event.kind === 'steps') return lifecycle.steps.reported(run, event.bytes)
+    if (event.kind === 'steps') return lifecycle.steps.recordRemoteSteps(run, event.bytes)
     // The attempt runs at a client that has reconnected to this node, and the client repeats its outcome here.
     if (run.place !== 'idle') return
     run.journaledAttempts = run.attempt
     run.by = report.by
-    if (run.steps !== undefined) run.steps.enteredAt = report.enteredAt
+    if (run.steps !== undefined) run.steps.attemptStartedAt = report.enteredAt
     if (notes !== undefined) {
       const chars = notes.lines.reduce((sum, { line }) => sum + line.length, 0)
       run.notes = { attempts: [...notes.attempts], lines: [...notes.lines], chars, cut: notes.cut ?? 0 }

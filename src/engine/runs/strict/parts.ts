@@ -1,6 +1,6 @@
 /** The engine components needed to execute strict (at-most-once and exactly-once) runs. */
 
-import type { CallAnswers, CallRequest, TaskRequest } from '../../../model/wire/calls.ts'
+import type { CallRequest, CallResponses, TaskRequest } from '../../../model/wire/calls.ts'
 import type { EngineContext } from '../context.ts'
 import type { Lifecycle } from '../lifecycle.ts'
 import type { LiveRun } from '../live-run.ts'
@@ -14,5 +14,5 @@ export interface StrictParts extends EngineContext {
   /** Sends the request to the node that owns its `id`. */
   readonly ask: <M extends 'attempt' | 'outbox'>(
     request: CallRequest<M> & TaskRequest,
-  ) => Promise<CallAnswers[M]>
+  ) => Promise<CallResponses[M]>
 }

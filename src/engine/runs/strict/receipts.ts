@@ -14,7 +14,7 @@ import { Definition } from '../../../model/task/definition.ts'
 import { hashText } from '../../../model/task/derived-ids.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import { stagedId, stagedPrefix } from '../../../model/task/staged.ts'
-import { type CallAnswers, type CallRequest, OUTBOX_IDS_MAX } from '../../../model/wire/calls.ts'
+import { type CallRequest, type CallResponses, OUTBOX_IDS_MAX } from '../../../model/wire/calls.ts'
 import { stage, unstage } from '../../store/staged-records.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { notCommitted } from '../commit-log.ts'
@@ -22,7 +22,7 @@ import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { StrictParts } from './parts.ts'
 
 /** The time between two checks, ms. A receipt outlives its outbox entry by this time, because a last delivery may still be in flight. */
-const CHECK_MS = 60_000
+const CHECK_INTERVAL_MS = 60_000
 
 export function receiptIdOf(store: TaskStore<LiveRun>, id: string): string {
   return stagedId(
@@ -56,32 +56,36 @@ export class Receipts {
   /**
    * Starts tracking a loaded receipt. If the receipt is evicted before the next check, it is reloaded when it is due.
    */
-  notice(receipt: LiveRecord): void {
+  track(receipt: LiveRecord): void {
     const { clock, ownership } = this.#parts
     if (receipt.gone || this.#due.has(receipt) || !ownership().owns(receipt.range)) return
     this.#due.set(receipt, undefined)
-    this.#timer.by(clock.monotonic() + CHECK_MS)
+    this.#timer.fireBy(clock.monotonic() + CHECK_INTERVAL_MS)
   }
 
   /** Whether the source still has the follow-up that it delivers. Undefined if the delivery needs no check. */
   verify(bytes: Uint8Array, source: number): Promise<boolean> | undefined {
     const { clock, ownership } = this.#parts
     const { id, policy, madeAt } = new Definition(new ByteReader(bytes), bytes.length)
-    if (!isStrict(policy) || Math.abs(clock.now() - madeAt) < CHECK_MS || ownership().hasOlderOwner(source))
+    if (
+      !isStrict(policy) ||
+      Math.abs(clock.now() - madeAt) < CHECK_INTERVAL_MS ||
+      ownership().hasOlderOwner(source)
+    )
       return undefined
-    return this.#askOutbox(source, [id]).then(
+    return this.#queryOutbox(source, [id]).then(
       ({ ids }) => ids.length > 0,
       () => false,
     )
   }
 
-  #askOutbox(source: number, ids: readonly string[]): Promise<CallAnswers['outbox']> {
+  #queryOutbox(source: number, ids: readonly string[]): Promise<CallResponses['outbox']> {
     const { store, ask } = this.#parts
     return ask<'outbox'>({ method: 'outbox', id: stagedPrefix(source, store.identity.meta.ranges), ids })
   }
 
   /** Called on the source range's owner. Returns the follow-ups among `ids` that it may still deliver. */
-  async undelivered({ id, ids }: CallRequest<'outbox'>): Promise<CallAnswers['outbox']> {
+  async undelivered({ id, ids }: CallRequest<'outbox'>): Promise<CallResponses['outbox']> {
     const { store, ownership } = this.#parts
     const range = store.rangeOf(id)
     const isHolder = await new Promise<boolean>(resolve =>
@@ -107,17 +111,17 @@ export class Receipts {
       } else if (dropAt <= now && this.#due.delete(receipt)) unstage(store, [receipt])
     }
     for (const [source, receipts] of bySource)
-      while (receipts.length > 0) this.#askSource(source, new Map(receipts.splice(0, OUTBOX_IDS_MAX)))
-    if (this.#due.size > 0) this.#timer.by(now + CHECK_MS)
+      while (receipts.length > 0) this.#querySource(source, new Map(receipts.splice(0, OUTBOX_IDS_MAX)))
+    if (this.#due.size > 0) this.#timer.fireBy(now + CHECK_INTERVAL_MS)
   }
 
-  #askSource(source: number, receipts: Map<string, LiveRecord>): void {
+  #querySource(source: number, receipts: Map<string, LiveRecord>): void {
     const { clock } = this.#parts
-    this.#askOutbox(source, [...receipts.keys()]).then(
+    this.#queryOutbox(source, [...receipts.keys()]).then(
       ({ ids }) => {
         for (const each of ids) receipts.delete(each)
         for (const receipt of receipts.values())
-          if (this.#due.has(receipt)) this.#due.set(receipt, clock.monotonic() + CHECK_MS)
+          if (this.#due.has(receipt)) this.#due.set(receipt, clock.monotonic() + CHECK_INTERVAL_MS)
       },
       // The next check asks again.
       () => undefined,

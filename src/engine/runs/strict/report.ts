@@ -61,7 +61,7 @@ export function decodeReport(bytes: Uint8Array): Report {
 }
 
 /** A copy of the event that stays valid after the worker's frame is released. */
-export function retained(event: AttemptEvent): AttemptEvent {
+export function cloneEvent(event: AttemptEvent): AttemptEvent {
   if (event.kind === 'steps') return { kind: 'steps', bytes: new Uint8Array(event.bytes) }
   if (event.kind !== 'outcome') return event
   const { body, followUps } = event.outcome

@@ -62,8 +62,8 @@ export class StrictRuns {
 
   /** Called when a staged record or a receipt is loaded into memory. */
   staged(record: LiveRecord): void {
-    if (isReceipt(record.definition)) this.receipts.notice(record)
-    else if (!record.gone) this.inbox.notice(record.range)
+    if (isReceipt(record.definition)) this.receipts.track(record)
+    else if (!record.gone) this.inbox.scheduleProcessing(record.range)
   }
 
   /** Emits the events of a change that this node has published, and starts the tasks that had to wait for it. */
@@ -90,7 +90,7 @@ export class StrictRuns {
       const drafts = store.mesh.drafts.in(range)?.records.values() ?? []
       for (const record of new Set([
         ...drafts,
-        ...Array.from(store.rangeRecords(range), each => store.working(each)),
+        ...Array.from(store.rangeRecords(range), each => store.workingCopyOf(each)),
       ]))
         if (!record.gone) lifecycle.adopt(record)
     }

@@ -7,17 +7,17 @@
  */
 
 import { hash32 } from '../../../lib/hash.ts'
-import type { CountedCompletion, KeptMark, Mark } from './marks.ts'
+import type { CountedCompletion, Marker, StoredMarker } from './marks.ts'
 
 /** Completions remembered per awaited task. Each adds about 27 bytes to the `counted` mark. */
 const RECENT_MAX = 16
 /** The request log recognizes a redelivered mark for longer than this, ms. */
 const LATE_MS = 30_000
 
-type Counted = NonNullable<Mark['took']>
+type Counted = NonNullable<Marker['took']>
 
 /** The content of the `counted` mark for a run that consumes these completions. */
-export function countedAfter(completions: readonly KeptMark[], previous: Mark | undefined): Counted {
+export function countedAfter(completions: readonly StoredMarker[], previous: Marker | undefined): Counted {
   return completions.map(({ from, at, record }) => {
     const earlier = previous?.took?.find(([task]) => task === from)?.[2] ?? []
     const newest: CountedCompletion = [hash32(record.id, 0), Math.floor(at)]
@@ -25,7 +25,10 @@ export function countedAfter(completions: readonly KeptMark[], previous: Mark | 
   })
 }
 
-export function wasCounted({ from, at, hlc = 0, record }: KeptMark, counted: Mark | undefined): boolean {
+export function wasCounted(
+  { from, at, hlc = 0, record }: StoredMarker,
+  counted: Marker | undefined,
+): boolean {
   const entry = counted?.took?.find(([task]) => task === from)
   if (entry === undefined) return false
   const [, lastAt, recent] = entry

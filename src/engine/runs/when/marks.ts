@@ -11,20 +11,20 @@
 import { ByteWriter, utf8Of } from '../../../lib/bytes.ts'
 import { RESERVED_NAME_SUFFIX } from '../../../model/task/compatibility-codec.ts'
 import { type Definition, writeDefinition } from '../../../model/task/definition.ts'
-import { callerOf, hashText } from '../../../model/task/derived-ids.ts'
-import { idAt, placeOfId } from '../../../model/task/ids.ts'
+import { callerIdOfRun, hashText } from '../../../model/task/derived-ids.ts'
+import { findIdInSlot, hashSlotOfId } from '../../../model/task/ids.ts'
 import { FIRST_DUE } from '../../timers/due-loader.ts'
 import type { LiveRecord } from '../live-run.ts'
 
 /** This name cannot collide with a user's handler, because handler names contain no slash. */
-const NAME = `when${RESERVED_NAME_SUFFIX}`
+const MARKER_HANDLER = `when${RESERVED_NAME_SUFFIX}`
 
 /** The version of the dependent task's definition. A greater stamp wins. */
-export type Stamp = readonly [life: number, rev: number, hlc: number]
+export type DefinitionStamp = readonly [life: number, rev: number, hlc: number]
 
 export type CountedCompletion = readonly [markIdHash: number, at: number]
 
-export interface Mark {
+export interface Marker {
   /**
    * - `waits`, `leaves`: task `from` subscribes to task `to`, or unsubscribes.
    * - `completed`, `failed`: a run of the awaited task `from` has ended in that state.
@@ -33,7 +33,7 @@ export interface Mark {
   readonly kind: 'waits' | 'leaves' | 'completed' | 'failed' | 'counted'
   readonly to: string
   readonly from: string
-  readonly stamp: Stamp
+  readonly stamp: DefinitionStamp
   /** When the reported event happened, in epoch ms. */
   readonly at: number
   /** The sender's hybrid logical clock, in `completed` and `failed` markers. Earlier releases omit it. */
@@ -46,56 +46,56 @@ export interface Mark {
   readonly took?: ReadonlyArray<readonly [task: string, at: number, recent?: readonly CountedCompletion[]]>
 }
 
-export interface KeptMark extends Mark {
+export interface StoredMarker extends Marker {
   readonly record: LiveRecord
 }
 
-export function isMark({ name }: Pick<Definition, 'name'>): boolean {
-  return name === NAME
+export function isMarker({ name }: Pick<Definition, 'name'>): boolean {
+  return name === MARKER_HANDLER
 }
 
-export function stampOf({ life, rev, hlc }: LiveRecord): Stamp {
+export function stampOf({ life, rev, hlc }: LiveRecord): DefinitionStamp {
   return [life, rev, hlc]
 }
 
-export function compareStamps(a: Stamp, b: Stamp): number {
+export function compareStamps(a: DefinitionStamp, b: DefinitionStamp): number {
   return a[0] - b[0] || a[1] - b[1] || a[2] - b[2]
 }
 
 /** Returns the `eventKey` for the end of a run. A run completes once, but can fail in every retry round. */
-export function nameOfEnd(runId: string, failedRound?: number): string {
+export function runEndKey(runId: string, failedRound?: number): string {
   return `${runId} ${failedRound ?? ''}`
 }
 
 /**
  * Encodes a marker as a task definition. `eventKey` goes into the marker's ID, so that each event is delivered once.
  */
-export function writeMark(mark: Mark, about: string, now: number): Uint8Array {
-  const name = hashText(`${mark.kind} ${mark.to} ${mark.from} ${about}`).slice(0, 24)
+export function encodeMarker(mark: Marker, eventKey: string, now: number): Uint8Array {
+  const name = hashText(`${mark.kind} ${mark.to} ${mark.from} ${eventKey}`).slice(0, 24)
   const out = new ByteWriter(512)
   const input = {
-    id: idAt(placeOfId(mark.to), n => `~when/${name}.${n}`),
-    ...{ isGenerated: false, ifAbsent: true, keyTtlMs: 0, name: NAME, madeAt: Math.floor(now) },
+    id: findIdInSlot(hashSlotOfId(mark.to), n => `~when/${name}.${n}`),
+    ...{ isGenerated: false, ifAbsent: true, keyTtlMs: 0, name: MARKER_HANDLER, madeAt: Math.floor(now) },
     schedule: { kind: 'at', at: FIRST_DUE },
     ...{ policyText: '', payload: JSON.stringify(mark) },
   } as const
-  writeDefinition(out, input, callerOf(name), 1)
+  writeDefinition(out, input, callerIdOfRun(name), 1)
   return out.take()
 }
 
-export function markIn({ definition }: LiveRecord): Mark {
-  return JSON.parse(utf8Of(definition.payload)) as Mark
+export function decodeMarker({ definition }: LiveRecord): Marker {
+  return JSON.parse(utf8Of(definition.payload)) as Marker
 }
 
 /** The markers in memory, indexed by recipient task. */
-export class Marks {
-  readonly #byTask = new Map<string, Map<string, KeptMark>>()
-  readonly #isHere: (record: LiveRecord) => boolean
+export class MarkerIndex {
+  readonly #byTask = new Map<string, Map<string, StoredMarker>>()
+  readonly #isStored: (record: LiveRecord) => boolean
   #size = 0
 
   /** `isStored` returns true if the store still has the record. */
-  constructor(isHere: (record: LiveRecord) => boolean) {
-    this.#isHere = isHere
+  constructor(isStored: (record: LiveRecord) => boolean) {
+    this.#isStored = isStored
   }
 
   get size(): number {
@@ -107,21 +107,21 @@ export class Marks {
   }
 
   /** Adds a new marker or removes a deleted one. Returns the ID of its recipient task. */
-  note(record: LiveRecord): string {
-    const mark = { ...markIn(record), record }
+  update(record: LiveRecord): string {
+    const mark = { ...decodeMarker(record), record }
     if (!record.gone) {
-      const marks = this.#byTask.get(mark.to) ?? new Map<string, KeptMark>()
+      const marks = this.#byTask.get(mark.to) ?? new Map<string, StoredMarker>()
       if (!marks.has(record.id)) this.#size++
       this.#byTask.set(mark.to, marks.set(record.id, mark))
     } else this.of(mark.to)
     return mark.to
   }
 
-  of(task: string): KeptMark[] {
+  of(task: string): StoredMarker[] {
     const marks = this.#byTask.get(task)
     if (marks === undefined) return []
     for (const [id, { record }] of marks)
-      if ((record.gone || !this.#isHere(record)) && marks.delete(id)) this.#size--
+      if ((record.gone || !this.#isStored(record)) && marks.delete(id)) this.#size--
     if (marks.size === 0) this.#byTask.delete(task)
     return [...marks.values()]
   }

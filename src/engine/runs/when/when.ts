@@ -18,58 +18,58 @@
 import { ByteReader } from '../../../lib/bytes.ts'
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
 import { type Definition, readDefinitionRequest } from '../../../model/task/definition.ts'
-import { waitingNumber } from '../../../model/task/derived-ids.ts'
+import { outboxRequestNumber } from '../../../model/task/derived-ids.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import { NEVER } from '../../../model/task/record.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
-import { awaitedOf } from '../../../model/task/when.ts'
+import { dependencyIdsOf } from '../../../model/task/when.ts'
 import type { CopyVectors } from '../../../protocols/replication/replica-host.ts'
-import { messageOf } from '../attempt-log.ts'
+import { errorMessageOf } from '../attempt-log.ts'
 import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import { countedAfter, wasCounted } from './counted.ts'
 import {
   compareStamps,
-  isMark,
-  type KeptMark,
-  type Mark,
-  Marks,
-  markIn,
-  nameOfEnd,
-  type Stamp,
+  type DefinitionStamp,
+  decodeMarker,
+  encodeMarker,
+  isMarker,
+  type Marker,
+  MarkerIndex,
+  runEndKey,
+  type StoredMarker,
   stampOf,
-  writeMark,
 } from './marks.ts'
 
 /** How long a marker waits for the marker that it supersedes, or for its task. */
-const UNMATCHED_MS = 86_400_000
+const UNMATCHED_RETENTION_MS = 86_400_000
 /** The delay before rechecking a task that failed to load, or a strict task that this node does not own yet. */
-const AGAIN_MS = 1000
+const RECHECK_DELAY_MS = 1000
 const ERROR_LENGTH_MAX = 500
 const NONE: readonly Uint8Array[] = Object.freeze([])
 
 export function awaitedBy(definition: Definition): readonly string[] | undefined {
-  return definition.recurring ? awaitedOf(definition.schedule) : undefined
+  return definition.recurring ? dependencyIdsOf(definition.schedule) : undefined
 }
 
-export class When {
+export class TaskDependencies {
   readonly #lifecycle: FeatureLifecycle
   readonly #parts: RunContext
-  readonly #marks: Marks
+  readonly #markers: MarkerIndex
   /**
    * Tasks whose markers are checked after this turn. The check is deferred, because a change may still be in progress.
    */
-  #toLook = new Set<string>()
+  #toCheck = new Set<string>()
   /** The time of each task's delayed check, in monotonic ms. */
-  readonly #later = new Map<string, number>()
+  readonly #delayedChecks = new Map<string, number>()
   readonly #timer: EarliestTimer
 
   constructor(lifecycle: FeatureLifecycle, parts: RunContext) {
     this.#lifecycle = lifecycle
     this.#parts = parts
-    this.#timer = new EarliestTimer(parts.clock, () => this.#lookAgain())
-    this.#marks = new Marks(record => parts.store.recordIn(record.range, record.id) === record)
+    this.#timer = new EarliestTimer(parts.clock, () => this.#runDelayedChecks())
+    this.#markers = new MarkerIndex(record => parts.store.recordIn(record.range, record.id) === record)
   }
 
   stop(): void {
@@ -78,38 +78,38 @@ export class When {
 
   /** The number of markers in memory. They are excluded from task counts. */
   get marks(): number {
-    return this.#marks.size
+    return this.#markers.size
   }
 
   /** Returns true if another task may depend on this task. */
   isAwaited({ id }: LiveRecord): boolean {
-    return this.#marks.has(id)
+    return this.#markers.has(id)
   }
 
   /**
    * Called when a record is loaded, changed or deleted. Returns true if the record is a marker, which needs no timer.
    */
-  sees(record: LiveRecord): boolean {
+  observe(record: LiveRecord): boolean {
     const { id, definition, outbox } = record
-    if (isMark(definition)) {
-      if (!outbox) this.#look(this.#marks.note(record))
+    if (isMarker(definition)) {
+      if (!outbox) this.#scheduleCheck(this.#markers.update(record))
       return true
     }
-    if (this.#marks.has(id) && awaitedBy(definition) !== undefined) this.#look(id)
+    if (this.#markers.has(id) && awaitedBy(definition) !== undefined) this.#scheduleCheck(id)
     return false
   }
 
   /** Returns the awaited tasks that have not completed since this task's last run. */
   waitsFor(id: string, all: readonly string[]): string[] {
-    const marks = this.#marks.of(id)
+    const marks = this.#markers.of(id)
     return all.filter(each => !marks.some(({ kind, from }) => kind === 'completed' && from === each))
   }
 
   /** Returns true if one of the task's subscriptions is still in the outbox. */
-  isUntold(id: string): boolean {
+  hasUndeliveredSubscription(id: string): boolean {
     const { store } = this.#parts
     for (const record of store.outboxOf(store.rangeOf(id))) {
-      const mark = isMark(record.definition) ? markIn(record) : undefined
+      const mark = isMarker(record.definition) ? decodeMarker(record) : undefined
       if (mark?.kind === 'waits' && mark.from === id) return true
     }
     return false
@@ -121,70 +121,73 @@ export class When {
    * Calls `define`, which may create the task or replace `known`, and updates the task's subscriptions in the same
    * commit.
    */
-  defines<T>(given: Definition, known: LiveRecord | undefined, define: () => T): T {
+  defineWithSubscriptions<T>(given: Definition, known: LiveRecord | undefined, define: () => T): T {
     const before = known === undefined ? undefined : awaitedBy(known.definition)
     if (before === undefined && awaitedBy(given) === undefined) return define()
     const { store, commitLog } = this.#parts
     const stamp = known && stampOf(known)
     let result!: T
-    commitLog().together({ range: store.rangeOf(given.id), definition: given }, () => {
+    commitLog().atomically({ range: store.rangeOf(given.id), definition: given }, () => {
       result = define()
       const record = store.recordIn(store.rangeOf(given.id), given.id)
       if (record === undefined || (stamp !== undefined && compareStamps(stamp, stampOf(record)) === 0)) return
       const all = record.nextAt === NEVER ? [] : (awaitedBy(record.definition) ?? [])
       const left = (before ?? []).filter(each => !all.includes(each))
-      const marks = [...this.#tell('waits', record, all), ...this.#tell('leaves', record, left)]
-      this.#lifecycle.writer.writeWith({ record }, marks, () => this.#look(record.id))
+      const marks = [
+        ...this.#subscriptionMarkers('waits', record, all),
+        ...this.#subscriptionMarkers('leaves', record, left),
+      ]
+      this.#lifecycle.writer.writeWithFollowUps({ record }, marks, () => this.#scheduleCheck(record.id))
     })
     return result
   }
 
   /** Returns the markers that unsubscribe a task which will have no further runs. */
-  leaves(record: LiveRecord): readonly Uint8Array[] {
+  unsubscribeMarkers(record: LiveRecord): readonly Uint8Array[] {
     const all = awaitedBy(record.definition)
-    return all === undefined ? NONE : this.#tell('leaves', record, all)
+    return all === undefined ? NONE : this.#subscriptionMarkers('leaves', record, all)
   }
 
-  #tell(kind: Mark['kind'], record: LiveRecord, tasks: readonly string[]): Uint8Array[] {
+  #subscriptionMarkers(kind: Marker['kind'], record: LiveRecord, tasks: readonly string[]): Uint8Array[] {
     const [at, stamp] = [this.#parts.now(), stampOf(record)]
-    return tasks.map(to => writeMark({ kind, to, from: record.id, stamp, at }, stamp.join(), at))
+    return tasks.map(to => encodeMarker({ kind, to, from: record.id, stamp, at }, stamp.join(), at))
   }
 
   /** Returns the markers that notify subscribers of the end of this run. */
-  marksOf(
+  markersForEnd(
     run: LiveRun,
     state: RunEnd,
     at: number,
     body: Uint8Array,
-    wishes = latestWishes(this.#marks.of(run.record.id)),
+    subscriptions = latestSubscriptions(this.#markers.of(run.record.id)),
   ): readonly Uint8Array[] {
     const isFailure = state === 'failed' || state === 'unknown'
     if (state !== 'completed' && !isFailure) return NONE
     const { id } = run.record
-    const about = nameOfEnd(this.#lifecycle.runId(run), isFailure ? run.retryRound : undefined)
+    const eventKey = runEndKey(this.#lifecycle.runId(run), isFailure ? run.retryRound : undefined)
     const end = isFailure
-      ? ({ kind: 'failed', error: messageOf(body)?.slice(0, ERROR_LENGTH_MAX) } as const)
+      ? ({ kind: 'failed', error: errorMessageOf(body)?.slice(0, ERROR_LENGTH_MAX) } as const)
       : ({ kind: 'completed' } as const)
     const hlc = this.#parts.hlc()
-    return wishes
+    return subscriptions
       .filter(({ kind }) => kind === 'waits')
       .map(({ from, stamp }) =>
-        writeMark({ ...end, to: from, from: id, stamp, at, hlc }, about, this.#parts.now()),
+        encodeMarker({ ...end, to: from, from: id, stamp, at, hlc }, eventKey, this.#parts.now()),
       )
   }
 
   /** Returns the markers that another node omitted when it completed this run, because it lacked the subscriptions. */
-  missingMarksOf(run: LiveRun, copy: CopyVectors | undefined): readonly Uint8Array[] {
+  missingMarkersOf(run: LiveRun, copy: CopyVectors | undefined): readonly Uint8Array[] {
     const { record, state, endedAt, actor, n, body } = run
     if (state !== 'completed' || isStrict(record.definition.policy)) return NONE
     if (copy?.receiver.covers(actor, n) === true) return NONE
-    const wishes = latestWishes(this.#marks.of(record.id)).filter(
-      wish => wish.at < endedAt && copy?.sender.coversAll(wish.record.dots) !== true,
+    const subscriptions = latestSubscriptions(this.#markers.of(record.id)).filter(
+      subscription => subscription.at < endedAt && copy?.sender.coversAll(subscription.record.dots) !== true,
     )
     // In a stream of changes a mark precedes its completion, so the request log already has the mark.
-    return this.marksOf(run, state, endedAt, body, wishes).filter(bytes => {
+    return this.markersForEnd(run, state, endedAt, body, subscriptions).filter(bytes => {
       const { caller, n: number } = readDefinitionRequest(new ByteReader(bytes))
-      return [number, waitingNumber(number)].every(
+      return [number, outboxRequestNumber(number)].every(
         each => this.#parts.store.requests.peek(caller, each) === undefined,
       )
     })
@@ -192,70 +195,70 @@ export class When {
 
   // --- Incoming markers
 
-  #look(id: string): void {
+  #scheduleCheck(id: string): void {
     const { store, ownership, clock } = this.#parts
-    if (!this.#marks.has(id) || !ownership().owns(store.rangeOf(id))) return
-    if (this.#toLook.size === 0)
+    if (!this.#markers.has(id) || !ownership().owns(store.rangeOf(id))) return
+    if (this.#toCheck.size === 0)
       clock.defer(() => {
-        const ids = this.#toLook
-        this.#toLook = new Set()
-        for (const each of ids) this.#lookAt(each)
+        const ids = this.#toCheck
+        this.#toCheck = new Set()
+        for (const each of ids) this.#check(each)
       })
-    this.#toLook.add(id)
+    this.#toCheck.add(id)
   }
 
-  #lookLater(id: string, ms: number): void {
-    const at = Math.min(this.#parts.clock.monotonic() + ms, this.#later.get(id) ?? NEVER)
-    this.#later.set(id, at)
-    this.#timer.by(at)
+  #checkLater(id: string, ms: number): void {
+    const at = Math.min(this.#parts.clock.monotonic() + ms, this.#delayedChecks.get(id) ?? NEVER)
+    this.#delayedChecks.set(id, at)
+    this.#timer.fireBy(at)
   }
 
-  #lookAgain(): void {
+  #runDelayedChecks(): void {
     const now = this.#parts.clock.monotonic()
     let next = NEVER
-    for (const [id, at] of this.#later) {
+    for (const [id, at] of this.#delayedChecks) {
       if (at > now) next = Math.min(next, at)
-      else if (this.#later.delete(id)) this.#look(id)
+      else if (this.#delayedChecks.delete(id)) this.#scheduleCheck(id)
     }
-    if (next < NEVER) this.#timer.by(Math.max(next, now + AGAIN_MS))
+    if (next < NEVER) this.#timer.fireBy(Math.max(next, now + RECHECK_DELAY_MS))
   }
 
-  #lookAt(id: string): void {
+  #check(id: string): void {
     const { store, ownership, requestTurnEnd } = this.#parts
     if (!ownership().owns(store.rangeOf(id))) return
-    const marks = this.#marks.of(id)
-    this.#dropFormerWishes(marks.filter(isWish))
-    if (marks.every(isWish)) return
+    const marks = this.#markers.of(id)
+    this.#dropStaleSubscriptions(marks.filter(isSubscription))
+    if (marks.every(isSubscription)) return
     const record = store.peek(id)
     if (record !== undefined) return this.#countIfOwned(id, record === 'absent' ? undefined : record)
     const read = ([loaded]: ReadonlyArray<LiveRecord | undefined>): void => {
       // Use the record that is in memory now, because the loaded one may already have been evicted.
       const current = store.peek(id) ?? (loaded === undefined ? 'absent' : undefined)
-      if (current === undefined) this.#look(id)
+      if (current === undefined) this.#scheduleCheck(id)
       else if (ownership().owns(store.rangeOf(id)))
         this.#countIfOwned(id, current === 'absent' ? undefined : current)
       requestTurnEnd()
     }
     store
       .loadForEngine([id])
-      .then(read, () => this.#lookLater(id, AGAIN_MS))
+      .then(read, () => this.#checkLater(id, RECHECK_DELAY_MS))
       .catch(this.#parts.failed)
   }
 
-  #dropFormerWishes(wishes: readonly KeptMark[]): void {
-    const latest = new Set(latestWishes(wishes))
-    const former = wishes.filter(mark => !latest.has(mark))
+  #dropStaleSubscriptions(subscriptions: readonly StoredMarker[]): void {
+    const latest = new Set(latestSubscriptions(subscriptions))
+    const former = subscriptions.filter(mark => !latest.has(mark))
     for (const { record } of former) this.#lifecycle.expiry.drop(record)
     for (const mark of latest) {
       if (mark.kind === 'waits') continue
       if (former.some(({ from }) => from === mark.from)) this.#lifecycle.expiry.drop(mark.record)
-      else this.#dropInTime(mark)
+      else this.#dropWhenExpired(mark)
     }
   }
 
-  #dropInTime({ record, to }: KeptMark): void {
-    const leftMs = record.hlc / 1000 + UNMATCHED_MS - this.#parts.now()
-    if (leftMs > 0) this.#lookLater(to, Math.min(leftMs, UNMATCHED_MS))
+  #dropWhenExpired({ record, to }: StoredMarker): void {
+    const leftMs = record.hlc / 1000 + UNMATCHED_RETENTION_MS - this.#parts.now()
+    if (leftMs > 0) this.#checkLater(to, Math.min(leftMs, UNMATCHED_RETENTION_MS))
     else this.#lifecycle.expiry.drop(record)
   }
 
@@ -264,8 +267,8 @@ export class When {
     const { store, ownership, commitLog } = this.#parts
     const subject = store.subjectOf(id)
     if (ownership().ownsTask(subject) && !store.isBeingCreated(id))
-      commitLog().together(subject, () => this.#count(id, record))
-    else this.#lookLater(id, AGAIN_MS)
+      commitLog().atomically(subject, () => this.#count(id, record))
+    else this.#checkLater(id, RECHECK_DELAY_MS)
   }
 
   /** Keeps the latest completion of each awaited task, and opens a run if all of them have completed. */
@@ -273,18 +276,18 @@ export class When {
     const { store } = this.#parts
     const all = record === undefined || record.nextAt === NEVER ? [] : (awaitedBy(record.definition) ?? [])
     const known =
-      record === undefined ? ([store.lastLifeOf(id) ?? 0, NEVER, NEVER] as const) : stampOf(record)
-    const ends = this.#marks.of(id).filter(mark => !isWish(mark))
+      record === undefined ? ([store.lastGenerationOf(id) ?? 0, NEVER, NEVER] as const) : stampOf(record)
+    const ends = this.#markers.of(id).filter(mark => !isSubscription(mark))
     ends.sort((a, b) => b.at - a.at)
-    const isOfLife = ({ stamp }: Mark): boolean =>
-      record !== undefined && all.length > 0 && goesOnFrom(record, stamp)
-    const counted = ends.find(mark => mark.kind === 'counted' && isOfLife(mark))
-    const completed = new Map<string, KeptMark>()
+    const isOfGeneration = ({ stamp }: Marker): boolean =>
+      record !== undefined && all.length > 0 && inheritsMarkers(record, stamp)
+    const counted = ends.find(mark => mark.kind === 'counted' && isOfGeneration(mark))
+    const completed = new Map<string, StoredMarker>()
     for (const mark of ends) {
       if (mark === counted) continue
-      const isWanted = isOfLife(mark) && all.includes(mark.from)
+      const isWanted = isOfGeneration(mark) && all.includes(mark.from)
       // This replica may not have received the task or its latest definition yet.
-      if (!isWanted && compareStamps(mark.stamp, known) > 0) this.#dropInTime(mark)
+      if (!isWanted && compareStamps(mark.stamp, known) > 0) this.#dropWhenExpired(mark)
       else if (
         isWanted &&
         mark.kind === 'completed' &&
@@ -297,12 +300,12 @@ export class When {
     if (record === undefined) return
     for (const { kind, from, error = 'no error was recorded' } of ends)
       if (kind === 'failed' && all.includes(from) && !completed.has(from) && !record.paused)
-        this.#parts.events.troubles?.heldUp(id, record.definition.name, from, error)
+        this.#parts.events.failureReader?.blockedByDependency(id, record.definition.name, from, error)
     if (all.length > 0 && completed.size === all.length) this.#open(record, [...completed.values()], counted)
     store.release(record)
   }
 
-  #open(record: LiveRecord, marks: readonly KeptMark[], previous: Mark | undefined): void {
+  #open(record: LiveRecord, marks: readonly StoredMarker[], previous: Marker | undefined): void {
     const { commitLog } = this.#parts
     const lifecycle = this.#lifecycle
     // While a run is waiting to start, further completions coalesce into at most one more run.
@@ -315,13 +318,13 @@ export class When {
     const { id, life } = record
     const took = countedAfter(marks, previous)
     const mark = { kind: 'counted', to: id, from: id, stamp: stampOf(record), at: instant, took } as const
-    const counted = writeMark(mark, `${life} ${instant}`, this.#parts.now())
-    commitLog().together(record, () => {
+    const counted = encodeMarker(mark, `${life} ${instant}`, this.#parts.now())
+    commitLog().atomically(record, () => {
       for (const mark of marks) lifecycle.expiry.drop(mark.record)
       lifecycle.occurrences.open(record, instant)
-      lifecycle.writer.writeWith(
+      lifecycle.writer.writeWithFollowUps(
         { record },
-        record.nextAt === NEVER ? this.leaves(record) : [counted],
+        record.nextAt === NEVER ? this.unsubscribeMarkers(record) : [counted],
         () => {
           if (!record.gone) lifecycle.writer.journal(record, { times: true })
         },
@@ -336,13 +339,16 @@ export class When {
  * generation when the task is scheduled again. To the user this is the same task, so a generation without a known
  * predecessor inherits earlier markers. A generation that follows a cancellation or an end does not.
  */
-function goesOnFrom({ life, firstLife, definition }: LiveRecord, [collectedIn]: Stamp): boolean {
+function inheritsMarkers(
+  { life, firstLife, definition }: LiveRecord,
+  [collectedIn]: DefinitionStamp,
+): boolean {
   // A greater generation has lost against this strict task (model/task/strict-precedence.ts), but its `waits` marks have the greater stamp.
   if (collectedIn > life) return isStrict(definition.policy)
   return collectedIn === life || firstLife
 }
 
-function isWish({ kind }: Mark): boolean {
+function isSubscription({ kind }: Marker): boolean {
   return kind === 'waits' || kind === 'leaves'
 }
 
@@ -350,9 +356,9 @@ function isWish({ kind }: Mark): boolean {
  * Returns each dependent task's latest subscription marker. On equal stamps, unsubscribing wins, because it reuses the
  * subscription's stamp.
  */
-function latestWishes(marks: readonly KeptMark[]): KeptMark[] {
-  const latest = new Map<string, KeptMark>()
-  for (const mark of marks.filter(isWish)) {
+function latestSubscriptions(marks: readonly StoredMarker[]): StoredMarker[] {
+  const latest = new Map<string, StoredMarker>()
+  for (const mark of marks.filter(isSubscription)) {
     const other = latest.get(mark.from)
     const order = other === undefined ? 1 : compareStamps(mark.stamp, other.stamp)
     if (order > 0 || (order === 0 && mark.kind === 'leaves')) latest.set(mark.from, mark)

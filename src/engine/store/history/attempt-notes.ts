@@ -5,7 +5,7 @@
  */
 
 import { CorruptBytes } from '../../../lib/bytes.ts'
-import { openBytes, sealJson } from '../../../lib/checksum.ts'
+import { toChecksummedJson, verifyChecksum } from '../../../lib/checksum.ts'
 import type { RunLine } from '../../../model/task/views.ts'
 
 export interface AttemptNote {
@@ -44,7 +44,7 @@ export const LINES_CHARS_MAX = 64 * 1024
 const NOTES_BYTES_MAX = 1024 * 1024
 
 export function encodeNotes(notes: RunNotes): Uint8Array {
-  return sealJson(notes)
+  return toChecksummedJson(notes)
 }
 
 /** Throws CorruptBytes. */
@@ -52,7 +52,7 @@ export function decodeNotes(bytes: Uint8Array): RunNotes {
   if (bytes.length > NOTES_BYTES_MAX) throw new CorruptBytes(`notes of ${bytes.length} bytes`)
   let value: Partial<RunNotes> | null
   try {
-    value = JSON.parse(Buffer.from(openBytes(bytes)).toString()) as Partial<RunNotes> | null
+    value = JSON.parse(Buffer.from(verifyChecksum(bytes)).toString()) as Partial<RunNotes> | null
   } catch (cause) {
     if (cause instanceof CorruptBytes) throw cause
     throw new CorruptBytes('notes that are not JSON', { cause })
@@ -65,8 +65,8 @@ export function decodeNotes(bytes: Uint8Array): RunNotes {
 
 function isAttempt(value: Partial<AttemptNote> | null): boolean {
   const { attempt, node, worker, startedAt, endedAt, end } = value ?? {}
-  const areTexts = [node, worker, end].every(text => typeof text === 'string')
-  return areTexts && [attempt, startedAt, endedAt].every(number => typeof number === 'number')
+  const areStrings = [node, worker, end].every(text => typeof text === 'string')
+  return areStrings && [attempt, startedAt, endedAt].every(number => typeof number === 'number')
 }
 
 function isLine(value: Partial<RunLine> | null): boolean {
@@ -74,18 +74,18 @@ function isLine(value: Partial<RunLine> | null): boolean {
 }
 
 /** Merges the notes that several owners wrote for one run. */
-export function joinedNotes(all: readonly RunNotes[]): RunNotes | undefined {
+export function mergeNotes(all: readonly RunNotes[]): RunNotes | undefined {
   const [first, ...rest] = all
   if (first === undefined || rest.length === 0) return first
   return {
-    attempts: joinedAttempts(all.flatMap(({ attempts }) => attempts)),
-    lines: joinedLines(all.map(({ lines }) => lines)),
+    attempts: mergeAttempts(all.flatMap(({ attempts }) => attempts)),
+    lines: mergeLines(all.map(({ lines }) => lines)),
     cut: all.reduce((sum, { cut = 0 }) => sum + cut, 0),
   }
 }
 
 /** Merges log lines without duplicates. An attempt that outlives its engine resends its lines to the next engine. */
-function joinedLines(all: ReadonlyArray<readonly RunLine[]>): RunLine[] {
+function mergeLines(all: ReadonlyArray<readonly RunLine[]>): RunLine[] {
   const joined = new Map<string, RunLine>()
   for (const lines of all) {
     const counts = new Map<string, number>()
@@ -99,7 +99,7 @@ function joinedLines(all: ReadonlyArray<readonly RunLine[]>): RunLine[] {
 }
 
 /** Merges a run's attempts. Several nodes may have recorded the same attempt. */
-export function joinedAttempts<
+export function mergeAttempts<
   A extends Pick<AttemptNote, 'attempt' | 'node' | 'worker'> & {
     readonly end: string
     readonly startedAt: number | null
@@ -111,7 +111,7 @@ export function joinedAttempts<
   const byName = new Map(all.map(each => [nameOf(each), each]))
   const isLost = ({ attempt, end }: A, { attempt: other }: A): boolean => end === 'lost' && attempt === other
   // An open entry is obsolete if the attempt outlived its engine and another engine recorded it again.
-  const wentOn = (each: A, at: number, noted: readonly A[]): boolean =>
+  const isSuperseded = (each: A, at: number, noted: readonly A[]): boolean =>
     each.end === 'open' &&
     noted.some(
       ({ attempt, worker, end }, other) =>
@@ -120,7 +120,7 @@ export function joinedAttempts<
         end !== 'lost' &&
         (end !== 'open' || other > at),
     )
-  const attempts = [...byName.values()].filter((...each) => !wentOn(...each))
+  const attempts = [...byName.values()].filter((...each) => !isSuperseded(...each))
   // If the owner died, another node recorded the attempt as lost. Only the owner's open entry names the worker.
   const open = attempts.filter(each => each.end === 'open' && attempts.some(other => isLost(other, each)))
   return attempts

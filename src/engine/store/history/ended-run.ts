@@ -37,7 +37,7 @@ export interface EndedTask {
 }
 
 const FORMAT = 1
-const FIRST_LIFE = 1
+const FIRST_GENERATION = 1
 const RECURRING = 2
 const TASK = 4
 const EARLIER_MAX = 100_000
@@ -45,15 +45,15 @@ const EARLIER_MAX = 100_000
 const PAYLOAD_BYTES_MAX = 4096
 
 /** Copies the retained part of a definition, because the original may be a view of a much larger buffer. */
-export function keptDefinition(definition: Definition): Definition {
-  const bytes = new Uint8Array(keptBytes(definition))
+export function retainedDefinition(definition: Definition): Definition {
+  const bytes = new Uint8Array(retainedBytes(definition))
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
-function keptBytes(definition: Definition): Uint8Array {
+function retainedBytes(definition: Definition): Uint8Array {
   const { source, start, end, payloadStart } = definition
-  const isWhole = end - payloadStart <= PAYLOAD_BYTES_MAX
-  return isWhole ? source.subarray(start, end) : withoutPayload(definition)
+  const keepsPayload = end - payloadStart <= PAYLOAD_BYTES_MAX
+  return keepsPayload ? source.subarray(start, end) : withoutPayload(definition)
 }
 
 /** Encodes a finished run, including the task's payload unless it is large. */
@@ -72,7 +72,9 @@ export function writeEndedRun(out: ByteWriter, ended: EndedRun, hasPayload: bool
   out.ascii(ended.name)
   out.f64(ended.life)
   out.u8(
-    (ended.firstLife ? FIRST_LIFE : 0) | (ended.recurring ? RECURRING : 0) | (task === undefined ? 0 : TASK),
+    (ended.firstLife ? FIRST_GENERATION : 0) |
+      (ended.recurring ? RECURRING : 0) |
+      (task === undefined ? 0 : TASK),
   )
   out.varuint(1)
   writeRunState(out, ended.run)
@@ -81,7 +83,7 @@ export function writeEndedRun(out: ByteWriter, ended: EndedRun, hasPayload: bool
     out.f64(task.lastAt)
     out.varuint(task.earlier.length)
     for (const instant of task.earlier) out.f64(instant)
-    out.lenBytes(hasPayload ? keptBytes(task.definition) : withoutPayload(task.definition))
+    out.lenBytes(hasPayload ? retainedBytes(task.definition) : withoutPayload(task.definition))
   }
   out.patchU32(1, crc32(out.view(5)))
 }
@@ -100,7 +102,7 @@ export function decodeEnded(bytes: Uint8Array, range: number): EndedRun {
   const flags = reader.u8()
   const [run] = readRuns(reader, (instant, manual) => new Run(instant, manual))
   if (run === undefined) throw new CorruptBytes('the run record is empty')
-  const [firstLife, recurring] = [(flags & FIRST_LIFE) !== 0, (flags & RECURRING) !== 0]
+  const [firstLife, recurring] = [(flags & FIRST_GENERATION) !== 0, (flags & RECURRING) !== 0]
   const task = (flags & TASK) === 0 ? undefined : readTask(reader)
   return { taskId, name, range, life, firstLife, recurring, run, task }
 }

@@ -20,10 +20,10 @@ import type { Run, TaskRecord } from '../../../model/task/record.ts'
 import type { RunState, TaskState } from '../../../model/task/states.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { endedKey } from '../keys.ts'
-import { type EndedRun, type EndedTask, encodeEnded, keptDefinition } from './ended-run.ts'
-import type { PastRuns } from './past-runs.ts'
+import { type EndedRun, type EndedTask, encodeEnded, retainedDefinition } from './ended-run.ts'
+import type { RunHistoryStore } from './past-runs.ts'
 
-export interface HistoryOptions {
+export interface RecentResultsOptions {
   /** The number of finished tasks retained per handler. */
   readonly completedMax: number
   readonly completedMs: number
@@ -85,11 +85,11 @@ function isDead(state: RunState): boolean {
 /**
  * Detects the most common case: a task with a generated ID completed without earlier runs, and its record was dropped.
  */
-function isPlain({ gone, definition, kept }: TaskRecord, run: Run): boolean {
+function isSimpleCompletion({ gone, definition, kept }: TaskRecord, run: Run): boolean {
   return gone && kept.length === 0 && definition.isGenerated && run.state === 'completed'
 }
 
-interface HandlerHistory {
+interface HandlerResults {
   readonly dead: boolean
   entries: Deque<EndedTaskEntry>
   /** The number of removed entries that are still in the queue. */
@@ -97,32 +97,36 @@ interface HandlerHistory {
 }
 
 /** A task's finished runs that are in memory, plus the keys of its runs in the index. */
-interface KeptRuns {
+interface RetainedRuns {
   readonly runs: EndedRun[]
   readonly keys: Uint8Array[]
 }
 
-export class History {
-  readonly #options: HistoryOptions
-  readonly #rings = new RecentMap<string, HandlerHistory>()
-  readonly #deadRings = new Map<string, HandlerHistory>()
+export class RecentResults {
+  readonly #options: RecentResultsOptions
+  readonly #rings = new RecentMap<string, HandlerResults>()
+  readonly #deadRings = new Map<string, HandlerResults>()
   readonly #entries = new ChurnMap<string, EndedTaskEntry>()
   /** For each handler, the newest completed tasks, whose entries have not been built yet. */
-  readonly #putOffs = new RecentMap<string, { records: Deque<TaskRecord>; runs: Deque<Run> }>()
+  readonly #deferredEntries = new RecentMap<string, { records: Deque<TaskRecord>; runs: Deque<Run> }>()
   #unstored: EndedTaskEntry[] = []
   /** Each task's earlier runs that the next flush writes. */
-  #young = new Map<string, EndedRun[]>()
+  #unflushedRuns = new Map<string, EndedRun[]>()
   #deletes: Uint8Array[] = []
   readonly #evictedDead: (taskId: string) => void
-  readonly past: PastRuns | undefined
+  readonly runHistory: RunHistoryStore | undefined
   /** The number of added runs that the run history also stored. */
-  pastCount = 0
+  historyRunCount = 0
 
   /** `evictedDead` is called when a dead task exceeds the count or age limit. */
-  constructor(options: HistoryOptions, evictedDead: (taskId: string) => void, past?: PastRuns) {
+  constructor(
+    options: RecentResultsOptions,
+    evictedDead: (taskId: string) => void,
+    runHistory?: RunHistoryStore,
+  ) {
     this.#options = options
     this.#evictedDead = evictedDead
-    this.past = past
+    this.runHistory = runHistory
   }
 
   /**
@@ -130,21 +134,21 @@ export class History {
    * Returns true if the run history also stored the run.
    */
   add(record: TaskRecord, run: Run, last: boolean, isCopy = false): boolean {
-    const isPast = this.past?.add(record, run, isCopy) === true
-    if (isPast) this.pastCount++
+    const isInHistory = this.runHistory?.add(record, run, isCopy) === true
+    if (isInHistory) this.historyRunCount++
     if (!last) this.#addRecurring(record, endedRunOf(record, run))
-    else if (isPlain(record, run) && !this.#entries.has(record.id)) this.#putOff(record, run)
+    else if (isSimpleCompletion(record, run) && !this.#entries.has(record.id)) this.#deferEntry(record, run)
     else this.addOneShot(lastOf(record, run))
-    return isPast
+    return isInHistory
   }
 
   /** Defers building the entry. For a busy handler, most results are evicted before anyone reads them. */
-  #putOff(record: TaskRecord, run: Run): void {
+  #deferEntry(record: TaskRecord, run: Run): void {
     const { name } = record.definition
-    let ends = this.#putOffs.get(name)
+    let ends = this.#deferredEntries.get(name)
     if (ends === undefined) {
       ends = { records: new Deque(), runs: new Deque() }
-      this.#putOffs.set(name, ends)
+      this.#deferredEntries.set(name, ends)
     }
     ends.records.push(record)
     ends.runs.push(run)
@@ -154,24 +158,24 @@ export class History {
   }
 
   /** Builds each handler's deferred entries, stopping at the first run for which `waits` returns true. */
-  #takePutOffs(waits?: (run: Run) => boolean): void {
-    if (this.#putOffs.size === 0) return
-    for (const [name, { records, runs }] of this.#putOffs) {
+  #buildDeferredEntries(waits?: (run: Run) => boolean): void {
+    if (this.#deferredEntries.size === 0) return
+    for (const [name, { records, runs }] of this.#deferredEntries) {
       while (runs.length > 0 && waits?.(runs.peek() as Run) !== true)
         this.#addEntry(lastOf(records.shift() as TaskRecord, runs.shift() as Run))
-      if (runs.length === 0) this.#putOffs.delete(name)
+      if (runs.length === 0) this.#deferredEntries.delete(name)
     }
   }
 
   /** All entries by task ID. Reading this builds the deferred entries. */
   get #byTask(): ChurnMap<string, EndedTaskEntry> {
-    this.#takePutOffs()
+    this.#buildDeferredEntries()
     return this.#entries
   }
 
   /** Adds a finished run of an active task. The run may have been added before. */
-  addKept(record: TaskRecord, run: Run): void {
-    this.past?.add(record, run)
+  addEarlierRun(record: TaskRecord, run: Run): void {
+    this.runHistory?.add(record, run)
     this.#addRecurring(record, endedRunOf(record, run))
   }
 
@@ -186,13 +190,13 @@ export class History {
    * Returns all retained runs of a task. `kept` holds the occurrence times that the task's record lists, if it has a
    * record.
    */
-  keptOf(range: number, taskId: string, kept: readonly number[]): KeptRuns {
-    const runs = [...this.youngOf(taskId)]
-    const young = new Set(runs.map(({ run }) => run.instant))
+  retainedRunsOf(range: number, taskId: string, kept: readonly number[]): RetainedRuns {
+    const runs = [...this.unflushedRunsOf(taskId)]
+    const unflushed = new Set(runs.map(({ run }) => run.instant))
     const keys: Uint8Array[] = []
     const entry = this.#byTask.get(taskId)
     for (const instant of new Set([...kept, ...(entry?.earlier ?? NO_INSTANTS)]))
-      if (!young.has(instant)) keys.push(endedKey(true, range, taskId, instant))
+      if (!unflushed.has(instant)) keys.push(endedKey(true, range, taskId, instant))
     if (entry === undefined) return { runs, keys }
     const ended = endedOf(entry)
     if (ended === undefined) keys.push(keyOf(entry))
@@ -201,12 +205,12 @@ export class History {
   }
 
   /** Earlier runs of a task that the index does not have yet, oldest first. */
-  youngOf(taskId: string): readonly EndedRun[] {
-    return this.#young.get(taskId) ?? []
+  unflushedRunsOf(taskId: string): readonly EndedRun[] {
+    return this.#unflushedRuns.get(taskId) ?? []
   }
 
   /** Yields the retained tasks that finished in the given state. */
-  *endedAs(state: TaskState): Generator<{ readonly range: number; readonly id: string }> {
+  *finishedTasksIn(state: TaskState): Generator<{ readonly range: number; readonly id: string }> {
     for (const { state: end, range, taskId } of this.#byTask.values())
       if (taskStateOf(end) === state) yield { range, id: taskId }
   }
@@ -243,8 +247,8 @@ export class History {
    * second.
    */
   sweep(now: number): void {
-    const waitMs = Math.min(PUT_OFF_MS, this.#options.completedMs)
-    this.#takePutOffs(({ endedAt }) => endedAt <= now && now - endedAt < waitMs)
+    const waitMs = Math.min(DEFER_ENTRY_MS, this.#options.completedMs)
+    this.#buildDeferredEntries(({ endedAt }) => endedAt <= now && now - endedAt < waitMs)
     for (const ring of [...this.#rings.values(), ...this.#deadRings.values()]) {
       const before = now - (ring.dead ? this.#options.deadMs : this.#options.completedMs)
       for (;;) {
@@ -258,13 +262,13 @@ export class History {
       if (task === undefined || entry.gone) continue
       const { definition } = task
       if (definition.source.length === definition.end - definition.start) continue
-      entry.task = { ...task, definition: keptDefinition(definition) }
+      entry.task = { ...task, definition: retainedDefinition(definition) }
     }
   }
 
   /** Returns the writes for the next synced batch of a flush. Call `stored` after the write. */
   takeOps(out: ByteWriter): { ops: StoreOp[]; stored: () => void } {
-    this.#takePutOffs()
+    this.#buildDeferredEntries()
     const ops: StoreOp[] = this.#deletes.map(key => ({ type: 'del', key }))
     this.#deletes = []
     const entries = this.#unstored.filter(entry => !entry.gone && entry.run !== undefined)
@@ -273,45 +277,45 @@ export class History {
       ops.push(putOf(out, endedOf(entry) as EndedRun))
       entry.isInIndex = true
     }
-    const young = this.#young
-    for (const list of young.values()) for (const ended of list) ops.push(putOf(out, ended))
+    const unflushed = this.#unflushedRuns
+    for (const list of unflushed.values()) for (const ended of list) ops.push(putOf(out, ended))
     const stored = (): void => {
       for (const entry of entries) {
         entry.run = undefined
         entry.task = undefined
       }
-      for (const [taskId, list] of young) {
-        const now = this.#young.get(taskId)
+      for (const [taskId, list] of unflushed) {
+        const now = this.#unflushedRuns.get(taskId)
         if (now === undefined) continue
         const rest = now.filter(ended => !list.includes(ended))
-        if (rest.length === 0) this.#young.delete(taskId)
-        else this.#young.set(taskId, rest)
+        if (rest.length === 0) this.#unflushedRuns.delete(taskId)
+        else this.#unflushedRuns.set(taskId, rest)
       }
     }
     // Runs may be added while the batch is written.
-    this.#young = new Map([...young].map(([taskId, list]) => [taskId, [...list]]))
+    this.#unflushedRuns = new Map([...unflushed].map(([taskId, list]) => [taskId, [...list]]))
     return { ops, stored }
   }
 
   /** Adds the entries that were read from the index at startup. */
   adopt(runs: readonly EndedRun[]): void {
-    this.#takePutOffs()
+    this.#buildDeferredEntries()
     const sorted = runs.toSorted((a, b) => a.run.endedAt - b.run.endedAt)
     for (const ended of sorted) {
       this.#push(ended, true)
-      if (this.past?.isNew === true) this.past.addEnded(ended)
+      if (this.runHistory?.isNew === true) this.runHistory.addEnded(ended)
     }
   }
 
   /** Adds a task's last run to the recent results and the run history. */
   addFinished(ended: EndedRun): void {
-    this.past?.addEnded(ended)
+    this.runHistory?.addEnded(ended)
     this.addOneShot(ended)
   }
 
   /** Adds a task's last run to the recent results only. */
   addOneShot(ended: EndedRun): void {
-    this.#takePutOffs()
+    this.#buildDeferredEntries()
     this.#addEntry(ended)
   }
 
@@ -344,7 +348,7 @@ export class History {
     return entry
   }
 
-  #ringOf(name: string, dead: boolean): HandlerHistory {
+  #ringOf(name: string, dead: boolean): HandlerResults {
     const rings = dead ? this.#deadRings : this.#rings
     let ring = rings.get(name)
     if (ring === undefined) {
@@ -354,7 +358,7 @@ export class History {
     return ring
   }
 
-  #evict(ring: HandlerHistory): void {
+  #evict(ring: HandlerResults): void {
     const entry = ring.entries.shift()
     if (entry === undefined) return
     if (entry.gone) {
@@ -372,13 +376,13 @@ export class History {
     this.#forget(entry)
     const ring = this.#ringOf(entry.name, entry.dead)
     ring.gone++
-    if (ring.gone > GONE_MAX && ring.gone > ring.entries.length / 2) dropGone(ring)
+    if (ring.gone > REMOVED_ENTRIES_MAX && ring.gone > ring.entries.length / 2) compactQueue(ring)
   }
 
   #forget(entry: EndedTaskEntry): void {
     if (this.#entries.get(entry.taskId) === entry) this.#entries.delete(entry.taskId)
     if (entry.isInIndex) this.#deletes.push(keyOf(entry))
-    if (entry.earlier.length > 0) this.#removeKept(entry.range, entry.taskId, entry.earlier)
+    if (entry.earlier.length > 0) this.#removeEarlierRuns(entry.range, entry.taskId, entry.earlier)
     entry.run = undefined
     entry.task = undefined
   }
@@ -389,18 +393,18 @@ export class History {
     const again = kept.indexOf(ended.run.instant)
     if (again >= 0) kept.splice(again, 1)
     kept.push(ended.run.instant)
-    let young = this.#young.get(record.id)
-    if (young === undefined) {
-      young = []
-      this.#young.set(record.id, young)
+    let unflushed = this.#unflushedRuns.get(record.id)
+    if (unflushed === undefined) {
+      unflushed = []
+      this.#unflushedRuns.set(record.id, unflushed)
     }
-    const same = young.findIndex(each => each.run.instant === ended.run.instant)
-    if (same >= 0) young.splice(same, 1)
-    young.push(ended)
+    const same = unflushed.findIndex(each => each.run.instant === ended.run.instant)
+    if (same >= 0) unflushed.splice(same, 1)
+    unflushed.push(ended)
     while (kept.length > this.#options.perTaskMax) {
       const instant = kept.shift() as number
-      const at = young.findIndex(each => each.run.instant === instant)
-      if (at >= 0) young.splice(at, 1)
+      const at = unflushed.findIndex(each => each.run.instant === instant)
+      if (at >= 0) unflushed.splice(at, 1)
       // Delete the key even for an unflushed run, because a batch that writes it may be in flight.
       this.#deletes.push(endedKey(true, record.range, record.id, instant))
     }
@@ -408,25 +412,26 @@ export class History {
 
   /** Removes a range's entries from memory. The caller deletes them from the index. */
   removeRange(range: number): void {
-    this.past?.successes.removeRange(range)
+    this.runHistory?.successes.removeRange(range)
     for (const entry of [...this.#byTask.values()]) {
       if (entry.range !== range) continue
       entry.isInIndex = false
       entry.earlier = NO_INSTANTS
       this.#drop(entry)
     }
-    for (const [taskId, list] of this.#young) if (list[0]?.range === range) this.#young.delete(taskId)
+    for (const [taskId, list] of this.#unflushedRuns)
+      if (list[0]?.range === range) this.#unflushedRuns.delete(taskId)
   }
 
   /** Removes the earlier runs of a deleted task. */
   removeRecurring(record: TaskRecord): void {
-    this.#removeKept(record.range, record.id, record.kept)
+    this.#removeEarlierRuns(record.range, record.id, record.kept)
   }
 
-  #removeKept(range: number, taskId: string, instants: readonly number[]): void {
-    const young = this.#young.get(taskId)?.filter(({ run }) => !instants.includes(run.instant))
-    if (young?.length === 0) this.#young.delete(taskId)
-    else if (young !== undefined) this.#young.set(taskId, young)
+  #removeEarlierRuns(range: number, taskId: string, instants: readonly number[]): void {
+    const unflushed = this.#unflushedRuns.get(taskId)?.filter(({ run }) => !instants.includes(run.instant))
+    if (unflushed?.length === 0) this.#unflushedRuns.delete(taskId)
+    else if (unflushed !== undefined) this.#unflushedRuns.set(taskId, unflushed)
     for (const instant of instants) this.#deletes.push(endedKey(true, range, taskId, instant))
   }
 }
@@ -435,11 +440,11 @@ export class History {
  * How long building an entry can be deferred. With a shorter time, a busy handler's 1,000 entries would be rebuilt
  * every second and delay due runs.
  */
-const PUT_OFF_MS = 2000
+const DEFER_ENTRY_MS = 2000
 /** A queue is compacted only if it has more removed entries than this. */
-const GONE_MAX = 16
+const REMOVED_ENTRIES_MAX = 16
 
-function dropGone(ring: HandlerHistory): void {
+function compactQueue(ring: HandlerResults): void {
   const entries = new Deque<EndedTaskEntry>()
   for (const entry of ring.entries) if (!entry.gone) entries.push(entry)
   ring.entries = entries

@@ -3,7 +3,7 @@
  * imports them too.
  */
 
-export interface PastRunsOptions {
+export interface RunHistoryOptions {
   /** How long failures and hourly counts are retained. `othersMs` applies to all other runs. */
   readonly failedMs: number
   readonly othersMs: number
@@ -17,7 +17,7 @@ export interface PastRunsOptions {
   readonly bytesMax: number
 }
 
-export const PAST_RUNS_DEFAULTS: PastRunsOptions = {
+export const RUN_HISTORY_DEFAULTS: RunHistoryOptions = {
   failedMs: 30 * 86_400_000,
   othersMs: 3 * 86_400_000,
   hourMax: 5000,

@@ -6,133 +6,142 @@
  * here meanwhile.
  */
 
-import { CorruptBytes, fromBase64, hexOf, readable, toBase64 } from '../../../lib/bytes.ts'
-import { openJson, sealJson } from '../../../lib/checksum.ts'
+import { CorruptBytes, fromBase64, hexOf, toBase64, tryDecode } from '../../../lib/bytes.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
 import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import type { CopiedRuns } from '../../../model/wire/history.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import type { RetryingStore } from '../retrying-store.ts'
 import { decodeNotes, encodeNotes } from './attempt-notes.ts'
 import { type CopiedSuccess, successFrom } from './last-successes.ts'
-import type { PastReader } from './past-reader.ts'
+import type { HistoryReader } from './past-reader.ts'
 import {
   classOf,
-  decodePast,
-  type FreshRun,
+  decodeHistoryRun,
+  decodePosition,
+  encodePosition,
+  HISTORY_KEY_PREFIX_BYTES,
+  historyKeysOlderThan,
+  historyPositionOf,
   hourOf,
   isFailure,
-  keepMsOf,
-  LACKING_KEY,
   notesKey,
-  PAST_KEY_HEAD,
-  pastOlderThan,
-  placeFrom,
-  placeKey,
-  placeOfPast,
+  retentionMsOf,
+  UNFETCHED_RANGES_KEY,
+  type UnflushedRun,
 } from './past-run.ts'
-import type { PastRuns } from './past-runs.ts'
+import type { RunHistoryStore } from './past-runs.ts'
 import { countsFrom } from './run-counts.ts'
 
-const PAGE = 500
+const PAGE_SIZE = 500
 /** A safety margin: runs that ended this long before the store went offline may be missing too. */
 const OVERLAP_MS = 600_000
 
-export class PastCopies {
-  readonly #past: PastRuns
-  readonly #reader: PastReader
+export class HistoryTransfer {
+  readonly #history: RunHistoryStore
+  readonly #reader: HistoryReader
   readonly #store: RetryingStore
   /** For each range with missing history, the time from which it must be fetched. */
-  readonly lacking = new Map<number, number>()
+  readonly missingSince = new Map<number, number>()
   /** The ranges that this store has held continuously since it was opened. */
-  readonly #kept = new Set<number>()
+  readonly #heldRanges = new Set<number>()
   /** The ranges whose history another replica has fetched completely. */
-  readonly given = new Set<number>()
+  readonly servedRanges = new Set<number>()
   /** The number of pages that other replicas have fetched. */
-  pagesGiven = 0
+  pagesServed = 0
   /** The local history is complete up to this time. */
-  #wholeUntil = 0
+  #completeUntil = 0
   /** Called when a range's history needs to be fetched. */
-  changed: (range: number) => void = () => undefined
+  onMissing: (range: number) => void = () => undefined
 
-  constructor(past: PastRuns, reader: PastReader, store: RetryingStore) {
-    this.#past = past
+  constructor(past: RunHistoryStore, reader: HistoryReader, store: RetryingStore) {
+    this.#history = past
     this.#reader = reader
     this.#store = store
-    past.incomplete = range => this.#markLacking(range)
-    past.deleted = range => {
-      this.#kept.delete(range)
-      if (this.lacking.delete(range)) this.#save()
+    past.onIncomplete = range => this.#markMissing(range)
+    past.onRangeDeleted = range => {
+      this.#heldRanges.delete(range)
+      if (this.missingSince.delete(range)) this.#save()
     }
   }
 
   /** Loads the list of ranges to fetch. `heldRanges` are the ranges that this store replicates. */
-  async open(kept: Iterable<number>): Promise<void> {
-    for (const range of kept) this.#kept.add(range)
-    const [value] = await this.#store.getMany([LACKING_KEY])
-    const lacking = value === undefined ? {} : openJson(value, 'the copied ranges', read => read as object)
-    for (const [range, since] of Object.entries(lacking)) this.lacking.set(Number(range), since as number)
-    for (const kind of this.#past.classes.keys()) {
-      const cursor = this.#store.cursor({ ...pastOlderThan(kind), values: false })
+  async open(heldRanges: Iterable<number>): Promise<void> {
+    for (const range of heldRanges) this.#heldRanges.add(range)
+    const [value] = await this.#store.getMany([UNFETCHED_RANGES_KEY])
+    const missingSince =
+      value === undefined ? {} : parseChecksummedJson(value, 'the copied ranges', read => read as object)
+    for (const [range, since] of Object.entries(missingSince))
+      this.missingSince.set(Number(range), since as number)
+    for (const kind of this.#history.classes.keys()) {
+      const cursor = this.#store.cursor({ ...historyKeysOlderThan(kind), values: false })
       const [newest] = await cursor.next(1).finally(() => cursor.close())
       if (newest !== undefined)
-        this.#wholeUntil = Math.max(
-          this.#wholeUntil,
-          placeFrom(newest[0], PAST_KEY_HEAD).endedAt - OVERLAP_MS,
+        this.#completeUntil = Math.max(
+          this.#completeUntil,
+          decodePosition(newest[0], HISTORY_KEY_PREFIX_BYTES).endedAt - OVERLAP_MS,
         )
     }
     // The store was offline. It can rebuild the missed runs from changes, but only other replicas have their notes.
-    for (const range of this.#kept)
-      this.lacking.set(range, Math.min(this.#wholeUntil, this.lacking.get(range) ?? this.#wholeUntil))
+    for (const range of this.#heldRanges)
+      this.missingSince.set(
+        range,
+        Math.min(this.#completeUntil, this.missingSince.get(range) ?? this.#completeUntil),
+      )
     // Save the list now, because newer runs may reach the disk first and hide the gap.
-    if (this.#kept.size > 0) this.#save()
+    if (this.#heldRanges.size > 0) this.#save()
   }
 
-  #markLacking(range: number): void {
-    const since = this.#kept.has(range) ? this.#wholeUntil : 0
-    this.#kept.add(range)
-    if (since < (this.lacking.get(range) ?? Number.POSITIVE_INFINITY)) {
-      this.lacking.set(range, since)
+  #markMissing(range: number): void {
+    const since = this.#heldRanges.has(range) ? this.#completeUntil : 0
+    this.#heldRanges.add(range)
+    if (since < (this.missingSince.get(range) ?? Number.POSITIVE_INFINITY)) {
+      this.missingSince.set(range, since)
       this.#save()
     }
-    this.changed(range)
+    this.onMissing(range)
   }
 
   /** Marks the history of these ranges as missing from the given times, unless they have left this store. */
   fetchAgain(ranges: ReadonlyMap<number, number>): void {
     for (const [range, since] of ranges) {
-      if (!this.#kept.has(range)) continue
-      this.lacking.set(range, Math.min(since, this.lacking.get(range) ?? since))
-      this.changed(range)
+      if (!this.#heldRanges.has(range)) continue
+      this.missingSince.set(range, Math.min(since, this.missingSince.get(range) ?? since))
+      this.onMissing(range)
     }
     this.#save()
   }
 
   /** Marks the history of these ranges as complete. */
-  fetched(ranges: Iterable<number>): void {
-    for (const range of ranges) this.lacking.delete(range)
+  markFetched(ranges: Iterable<number>): void {
+    for (const range of ranges) this.missingSince.delete(range)
     this.#save()
   }
 
   #save(): void {
-    const value = sealJson(Object.fromEntries(this.lacking))
-    const ops: StoreOp[] = [{ type: 'put', key: LACKING_KEY, value }]
+    const value = toChecksummedJson(Object.fromEntries(this.missingSince))
+    const ops: StoreOp[] = [{ type: 'put', key: UNFETCHED_RANGES_KEY, value }]
     // The error can be ignored here, because a store failure stops the engine.
     this.#store.write(ops, false).catch(() => undefined)
   }
 
   /** Returns a page of history for another replica, and records the transfer's progress. */
-  async give(ranges: ReadonlySet<number>, since: number, after: Uint8Array | undefined): Promise<CopiedPage> {
+  async servePage(
+    ranges: ReadonlySet<number>,
+    since: number,
+    after: Uint8Array | undefined,
+  ): Promise<CopiedPage> {
     const page = await this.page(ranges, since, after)
-    this.pagesGiven++
-    if (page.after === undefined) for (const range of ranges) this.given.add(range)
+    this.pagesServed++
+    if (page.after === undefined) for (const range of ranges) this.servedRanges.add(range)
     return page
   }
 
   /** Returns a page without recording progress. Backups use this, because a departing member does not wait for them. */
   async page(ranges: ReadonlySet<number>, since: number, after: Uint8Array | undefined): Promise<CopiedPage> {
-    const { startNodes, counts } = this.#past
+    const { startNodes, counts } = this.#history
     const page = await this.#reader.page({
-      ...{ since, until: Number.MAX_VALUE, state: undefined, ranges, after, limit: PAGE },
+      ...{ since, until: Number.MAX_VALUE, state: undefined, ranges, after, limit: PAGE_SIZE },
       fits: () => true,
     })
     const notes = await this.#reader.notesOf(page.runs)
@@ -141,7 +150,7 @@ export class PastCopies {
     for (const [i, run] of page.runs.entries()) {
       const { kind, value } = run
       const note = notes[i]
-      const place = placeKey(placeOfPast(run.ended))
+      const place = encodePosition(historyPositionOf(run.ended))
       runs.push([
         kind,
         toBase64(place),
@@ -155,18 +164,18 @@ export class PastCopies {
     if (after === undefined)
       for await (const { hour, range, counts: all } of counts.between(hourOf(since), Number.MAX_SAFE_INTEGER))
         if (ranges.has(range)) hours.push([hour, range, Object.fromEntries(all)])
-    const successes = after === undefined ? await this.#past.successes.copies(ranges) : []
+    const successes = after === undefined ? await this.#history.successes.exportRanges(ranges) : []
     return { runs, starts: named, counts: hours, successes, after: page.after }
   }
 
   /** Stores a page from another replica, and returns the next cursor. Throws CorruptBytes without changing anything. */
-  async adopt(answer: unknown): Promise<string | null> {
-    const { runs, notes, starts, counts, successes, after } = copiedFrom(answer)
-    for (const [range, id, success] of successes) this.#past.successes.learn({ range, id }, success)
-    for (const [start, node] of starts) this.#past.startNodes.learn(Buffer.from(start, 'hex'), node)
-    const ops = [...notes, ...this.#past.startNodes.takeOps()]
-    for (const [hour, range, all] of counts) ops.push(await this.#past.counts.merge({ hour, range }, all))
-    await this.#past.adopt(runs, ops)
+  async adopt(response: unknown): Promise<string | null> {
+    const { runs, notes, starts, counts, successes, after } = decodeHistoryPage(response)
+    for (const [range, id, success] of successes) this.#history.successes.merge({ range, id }, success)
+    for (const [start, node] of starts) this.#history.startNodes.learn(Buffer.from(start, 'hex'), node)
+    const ops = [...notes, ...this.#history.startNodes.takeOps()]
+    for (const [hour, range, all] of counts) ops.push(await this.#history.counts.merge({ hour, range }, all))
+    await this.#history.adopt(runs, ops)
     return after
   }
 
@@ -174,8 +183,8 @@ export class PastCopies {
    * Stores a page from a backup (engine/requests/history-backup.ts). The write is synced, because no replica could
    * resend it.
    */
-  async restore({ runs, notes, starts, counts, successes }: Copied): Promise<void> {
-    const past = this.#past
+  async restore({ runs, notes, starts, counts, successes }: DecodedHistoryPage): Promise<void> {
+    const past = this.#history
     for (const [start, node] of starts) past.startNodes.learn(Buffer.from(start, 'hex'), node)
     const ops = [...notes, ...past.startNodes.takeOps(), ...(await past.successes.restore(successes))]
     for (const [hour, range, all] of counts) ops.push(await past.counts.merge({ hour, range }, all))
@@ -185,8 +194,8 @@ export class PastCopies {
 
 type CopiedPage = Omit<CopiedRuns, 'after'> & { readonly after: Uint8Array | undefined }
 
-export interface Copied {
-  readonly runs: ReadonlyArray<Pick<FreshRun, 'kind' | 'place' | 'value'>>
+export interface DecodedHistoryPage {
+  readonly runs: ReadonlyArray<Pick<UnflushedRun, 'kind' | 'place' | 'value'>>
   readonly notes: readonly StoreOp[]
   readonly starts: ReadonlyArray<readonly [start: string, node: string]>
   readonly counts: ReadonlyArray<
@@ -197,12 +206,12 @@ export interface Copied {
 }
 
 /** Validates and decodes a page received from another node. Throws CorruptBytes. */
-export function copiedFrom(answer: unknown): Copied {
+export function decodeHistoryPage(response: unknown): DecodedHistoryPage {
   // Older versions do not send last successes.
-  const { runs, starts, counts, successes = [], after } = (answer ?? {}) as Partial<CopiedRuns>
-  const isPlain =
+  const { runs, starts, counts, successes = [], after } = (response ?? {}) as Partial<CopiedRuns>
+  const isWellFormed =
     [runs, counts, successes].every(Array.isArray) && typeof starts === 'object' && starts !== null
-  if (!isPlain || (after !== null && typeof after !== 'string'))
+  if (!isWellFormed || (after !== null && typeof after !== 'string'))
     throw new CorruptBytes('past runs of another store that can not be read')
   const notes: StoreOp[] = []
   const found = (runs as unknown[]).map(each => {
@@ -214,16 +223,16 @@ export function copiedFrom(answer: unknown): Copied {
       place: fromBase64(place as string),
       value: fromBase64(value as string),
     }
-    const known = placeFrom(run.place)
-    const past = decodePast(run.value, known.range)
+    const known = decodePosition(run.place)
+    const past = decodeHistoryRun(run.value, known.range)
     const { state } = past.ended.run
     // A run in the wrong retention class would not expire correctly.
-    if (run.kind !== classOf(keepMsOf(run.kind), isFailure(state)))
+    if (run.kind !== classOf(retentionMsOf(run.kind), isFailure(state)))
       throw new CorruptBytes(`a ${state} run of class ${run.kind}`)
-    if (Buffer.compare(placeKey(placeOfPast(past.ended)), run.place) !== 0)
+    if (Buffer.compare(encodePosition(historyPositionOf(past.ended)), run.place) !== 0)
       throw new CorruptBytes('a past run in the place of another')
     const noted = fromBase64(note as string)
-    if (noted.length > 0 && readable(() => decodeNotes(noted)) !== undefined)
+    if (noted.length > 0 && tryDecode(() => decodeNotes(noted)) !== undefined)
       notes.push({ type: 'put', key: notesKey(known, past.start), value: noted })
     return run
   })
@@ -246,7 +255,7 @@ function copiedSuccess(each: unknown): CopiedSuccess {
   return [range as number, id, successFrom(success)]
 }
 
-function hourFrom(each: unknown): Copied['counts'][number] {
+function hourFrom(each: unknown): DecodedHistoryPage['counts'][number] {
   const [hour, range, counts] = Array.isArray(each) ? (each as unknown[]) : []
   const isPlace = Number.isSafeInteger(hour) && Number.isSafeInteger(range) && (range as number) < 65_536
   if (!isPlace || typeof counts !== 'object' || counts === null)

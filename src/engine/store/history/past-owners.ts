@@ -10,7 +10,7 @@
  */
 
 import { hexOf, putF64 } from '../../../lib/bytes.ts'
-import { openJson, sealJson } from '../../../lib/checksum.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
 import { hashText } from '../../../model/task/derived-ids.ts'
 import { type Actors, START_PREFIX_BYTES } from '../../../model/task/versions.ts'
 import type { StoreOp } from '../../../ports/store.ts'
@@ -21,16 +21,16 @@ const H = 0x68
 const V = 0x76
 export const SEEN_KEY = Uint8Array.of(H, 0x73)
 /** The maximum number of snapshots per day. After that, the owners are recorded as unknown. */
-const CHANGES_A_DAY = 200
+const SNAPSHOTS_PER_DAY_MAX = 200
 const DAY_MS = 86_400_000
 /** The minimum interval between updates of SEEN_KEY while the owners do not change. */
-const SEEN_MS = 60_000
+const SEEN_UPDATE_INTERVAL_MS = 60_000
 /** The number of recent snapshots kept in memory, because they may not have been written yet. */
 const RECENT_MAX = 50
-const PAGE = 100
+const PAGE_SIZE = 100
 const NODES_MAX = 255
 
-interface OwnersThen {
+interface OwnersSnapshot {
   readonly at: number
   readonly nodes: readonly string[]
   /** Base64 with one byte per range: the owner's 1-based index in `nodes`, or 0 if the range had no owner. */
@@ -39,17 +39,17 @@ interface OwnersThen {
   readonly unseenFrom?: number | undefined
 }
 
-export class PastOwners {
+export class OwnershipHistory {
   readonly #store: Pick<RetryingStore, 'cursor' | 'clear'>
   readonly #now: () => number
   /** The most recent snapshots, oldest first. */
-  #recent: OwnersThen[] = []
+  #recent: OwnersSnapshot[] = []
   #unwritten: StoreOp[] = []
   #seenAt = Number.NEGATIVE_INFINITY
   #unseenFrom: number | undefined
-  #latest = ''
+  #latestHash = ''
   #day = 0
-  #ofDay = 0
+  #snapshotsToday = 0
   #renewedAt: number
 
   constructor(store: Pick<RetryingStore, 'cursor' | 'clear'>, now: () => number) {
@@ -61,11 +61,11 @@ export class PastOwners {
   /** `seen` is the value that the previous boot left under SEEN_KEY. */
   open(seen: Uint8Array | undefined): void {
     if (seen !== undefined)
-      this.#unseenFrom = openJson(seen, 'the timestamp of the ownership history', Number)
+      this.#unseenFrom = parseChecksummedJson(seen, 'the timestamp of the ownership history', Number)
   }
 
   /** Records the owners after a view change, unless they are the same as before. */
-  note(ranges: number, ownerOf: (range: number) => string | undefined): void {
+  recordOwners(ranges: number, ownerOf: (range: number) => string | undefined): void {
     const nodes: string[] = []
     const owners = new Uint8Array(ranges)
     for (let range = 0; range < ranges; range++) {
@@ -76,22 +76,22 @@ export class PastOwners {
     }
     const text = Buffer.from(owners).toString('base64')
     const hash = hashText(`${nodes.join()} ${text}`)
-    if (hash === this.#latest) return
-    this.#latest = hash
+    if (hash === this.#latestHash) return
+    this.#latestHash = hash
     this.#add({ at: this.#now(), nodes, owners: text })
   }
 
-  #add(then: OwnersThen): void {
-    const day = Math.floor(then.at / DAY_MS)
-    if (day !== this.#day) [this.#day, this.#ofDay] = [day, 0]
-    if (++this.#ofDay > CHANGES_A_DAY) {
-      this.#unseenFrom ??= then.at
+  #add(snapshot: OwnersSnapshot): void {
+    const day = Math.floor(snapshot.at / DAY_MS)
+    if (day !== this.#day) [this.#day, this.#snapshotsToday] = [day, 0]
+    if (++this.#snapshotsToday > SNAPSHOTS_PER_DAY_MAX) {
+      this.#unseenFrom ??= snapshot.at
       return
     }
-    const entry = this.#unseenFrom === undefined ? then : { ...then, unseenFrom: this.#unseenFrom }
+    const entry = this.#unseenFrom === undefined ? snapshot : { ...snapshot, unseenFrom: this.#unseenFrom }
     this.#unseenFrom = undefined
     this.#recent = [...this.#recent.slice(1 - RECENT_MAX), entry]
-    this.#unwritten.push({ type: 'put', key: keyOf(then.at), value: sealJson(entry) })
+    this.#unwritten.push({ type: 'put', key: keyOf(snapshot.at), value: toChecksummedJson(entry) })
   }
 
   /** Returns the pending writes, for the caller to add to its own batch. */
@@ -99,27 +99,35 @@ export class PastOwners {
     const now = this.#now()
     const ops = this.#unwritten
     this.#unwritten = []
-    if (this.#recent.length === 0 || (ops.length === 0 && Math.abs(now - this.#seenAt) < SEEN_MS)) return ops
+    if (
+      this.#recent.length === 0 ||
+      (ops.length === 0 && Math.abs(now - this.#seenAt) < SEEN_UPDATE_INTERVAL_MS)
+    )
+      return ops
     this.#seenAt = now
-    return [...ops, { type: 'put', key: SEEN_KEY, value: sealJson(now) }]
+    return [...ops, { type: 'put', key: SEEN_KEY, value: toChecksummedJson(now) }]
   }
 
   /** Returns the node that owned the range at a past time, or undefined if that is unknown. */
   async ownerAt(range: number, at: number): Promise<string | undefined> {
-    let after: OwnersThen | undefined
-    for (const then of this.#recent.toReversed()) {
-      if (then.at <= at) return ownerOf(then, after, range, at)
-      after = then
+    let after: OwnersSnapshot | undefined
+    for (const snapshot of this.#recent.toReversed()) {
+      if (snapshot.at <= at) return ownerOf(snapshot, after, range, at)
+      after = snapshot
     }
     const cursor = this.#store.cursor({ gte: keyOf(after?.at ?? this.#now()), lt: Uint8Array.of(H, V + 1) })
     try {
       for (;;) {
-        const page = await cursor.next(PAGE)
+        const page = await cursor.next(PAGE_SIZE)
         if (page.length === 0) return undefined
         for (const [, value] of page) {
-          const then = openJson(value, 'the ownership history', read => read as OwnersThen)
-          if (then.at <= at) return ownerOf(then, after, range, at)
-          after = then
+          const snapshot = parseChecksummedJson(
+            value,
+            'the ownership history',
+            read => read as OwnersSnapshot,
+          )
+          if (snapshot.at <= at) return ownerOf(snapshot, after, range, at)
+          after = snapshot
         }
       }
     } finally {
@@ -128,7 +136,7 @@ export class PastOwners {
   }
 
   /** Deletes snapshots older than `before`. Call this periodically. */
-  async forget(before: number): Promise<void> {
+  async expireBefore(before: number): Promise<void> {
     const now = this.#now()
     if (now - this.#renewedAt < DAY_MS) return
     this.#renewedAt = now
@@ -140,13 +148,13 @@ export class PastOwners {
 }
 
 function ownerOf(
-  then: OwnersThen,
-  after: OwnersThen | undefined,
+  snapshot: OwnersSnapshot,
+  after: OwnersSnapshot | undefined,
   range: number,
   at: number,
 ): string | undefined {
   if (after?.unseenFrom !== undefined && at > after.unseenFrom) return undefined
-  return then.nodes[(Buffer.from(then.owners, 'base64')[range] ?? 0) - 1]
+  return snapshot.nodes[(Buffer.from(snapshot.owners, 'base64')[range] ?? 0) - 1]
 }
 
 /** The timestamp is negated so that keys sort newest first. */
@@ -159,7 +167,7 @@ function keyOf(at: number): Uint8Array {
 
 // --- Maps start IDs to node names. A history entry stores only the start ID of the process that wrote the outcome.
 
-export class StartNodes {
+export class NodesByStartId {
   readonly #store: Pick<SharedStore, 'cursor'>
   readonly #nodes = new Map<string, string>()
   #unwritten: StoreOp[] = []

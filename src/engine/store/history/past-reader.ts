@@ -4,33 +4,33 @@
  */
 
 import { CarillonError } from '../../../errors.ts'
-import { CorruptBytes, hexOf, readable } from '../../../lib/bytes.ts'
+import { CorruptBytes, hexOf, tryDecode } from '../../../lib/bytes.ts'
 import type { RunState } from '../../../model/task/states.ts'
 import type { StoreCursor } from '../../../ports/store.ts'
 import type { RetryingStore } from '../retrying-store.ts'
-import { decodeNotes, joinedNotes, type RunNotes } from './attempt-notes.ts'
+import { decodeNotes, mergeNotes, type RunNotes } from './attempt-notes.ts'
 import {
-  decodePast,
-  type FreshRun,
+  classEndKey,
+  decodeHistoryRun,
+  decodePosition,
+  encodePosition,
+  HISTORY_KEY_PREFIX_BYTES,
+  type HistoryPosition,
+  type HistoryRun,
+  historyKey,
+  historyKeysOfTask,
+  historyKeysOlderThan,
+  historyPositionOf,
   isFailure,
   isFailureClass,
   notesKey,
   notesOf,
-  PAST_KEY_HEAD,
-  type PastPlace,
-  type PastRun,
-  pastClassEnd,
-  pastKey,
-  pastOfTask,
-  pastOlderThan,
-  placeFrom,
-  placeKey,
-  placeOfPast,
-  placeOfTaskKey,
+  positionOfTaskKey,
+  type UnflushedRun,
 } from './past-run.ts'
-import type { PastRuns } from './past-runs.ts'
+import type { RunHistoryStore } from './past-runs.ts'
 
-export interface PastQuery {
+export interface HistoryScan {
   /** Matches runs with `since <= endedAt < until`. */
   readonly since: number
   readonly until: number
@@ -40,11 +40,11 @@ export interface PastQuery {
   /** The encoded position at which the previous page ended. */
   readonly after: Uint8Array | undefined
   readonly limit: number
-  readonly fits: (run: PastRun) => boolean
+  readonly fits: (run: HistoryRun) => boolean
 }
 
-export interface PastPage {
-  readonly runs: readonly PastRun[]
+export interface HistoryScanPage {
+  readonly runs: readonly HistoryRun[]
   /** The cursor for the next page, or undefined on the last page. */
   readonly after: Uint8Array | undefined
 }
@@ -56,35 +56,35 @@ interface Entry {
 }
 
 /** The maximum number of runs scanned for one page. If it is reached, the page may be short or empty. */
-const LOOKED_MAX = 20_000
+const SCANNED_RUNS_MAX = 20_000
 const CHUNK = 200
 /** The size limit of one page, including results and errors. */
 const PAGE_BYTES = 4 * 1024 * 1024
 
-export class PastReader {
-  readonly #past: PastRuns
+export class HistoryReader {
+  readonly #history: RunHistoryStore
   readonly #store: RetryingStore
-  #sorted: { readonly version: number; readonly entries: readonly FreshRun[] } | undefined
+  #sorted: { readonly version: number; readonly entries: readonly UnflushedRun[] } | undefined
 
-  constructor(past: PastRuns, store: RetryingStore) {
-    this.#past = past
+  constructor(past: RunHistoryStore, store: RetryingStore) {
+    this.#history = past
     this.#store = store
   }
 
-  async page(query: PastQuery): Promise<PastPage> {
+  async page(query: HistoryScan): Promise<HistoryScanPage> {
     const { since, until, state, ranges, limit, fits } = query
-    const runs: PastRun[] = []
+    const runs: HistoryRun[] = []
     const sources = this.#sources(query)
     let last: Uint8Array | undefined
     let bytes = 0
     try {
-      for (let looked = 0; ; ) {
+      for (let scanned = 0; ; ) {
         const next = await nextOf(sources)
         if (next === undefined) return { runs, after: undefined }
         // Skip duplicates. A run can be both in memory and on disk, or have also come from another replica.
         if (last !== undefined && Buffer.compare(last, next.place) === 0) continue
         last = next.place
-        const { endedAt, range } = placeFrom(next.place)
+        const { endedAt, range } = decodePosition(next.place)
         if (endedAt < since) return { runs, after: undefined }
         if (endedAt < until && ranges?.has(range) !== false) {
           const run = this.#decode(next, range)
@@ -93,7 +93,7 @@ export class PastReader {
             bytes += next.value.length
           }
         }
-        if (runs.length >= limit || ++looked >= LOOKED_MAX || bytes >= PAGE_BYTES)
+        if (runs.length >= limit || ++scanned >= SCANNED_RUNS_MAX || bytes >= PAGE_BYTES)
           return { runs, after: next.place }
       }
     } finally {
@@ -101,48 +101,51 @@ export class PastReader {
     }
   }
 
-  #sources({ state, after, until }: PastQuery): Source[] {
+  #sources({ state, after, until }: HistoryScan): MergeSource[] {
     const isOfClass = (kind: number): boolean =>
       state === undefined || isFailureClass(kind) === isFailure(state)
-    const fresh = this.#fresh.filter(
+    const fresh = this.#sortedUnflushed.filter(
       ({ kind, place }) => isOfClass(kind) && (after === undefined || Buffer.compare(place, after) > 0),
     )
-    const sources = [new Source(fresh, undefined)]
-    for (const kind of this.#past.classes.keys()) {
+    const sources = [new MergeSource(fresh, undefined)]
+    for (const kind of this.#history.classes.keys()) {
       if (!isOfClass(kind)) continue
       const gte =
-        after === undefined ? pastOlderThan(kind, until).gte : Uint8Array.of(...pastKey(kind, after), 0)
-      sources.push(new Source([], this.#store.cursor({ gte, lt: pastClassEnd(kind) })))
+        after === undefined
+          ? historyKeysOlderThan(kind, until).gte
+          : Uint8Array.of(...historyKey(kind, after), 0)
+      sources.push(new MergeSource([], this.#store.cursor({ gte, lt: classEndKey(kind) })))
     }
     return sources
   }
 
-  get #fresh(): readonly FreshRun[] {
-    const { fresh, version } = this.#past
+  get #sortedUnflushed(): readonly UnflushedRun[] {
+    const { unflushed: fresh, version } = this.#history
     if (this.#sorted?.version !== version)
       this.#sorted = { version, entries: fresh.toSorted((a, b) => Buffer.compare(a.place, b.place)) }
     return this.#sorted?.entries ?? []
   }
 
   /** Returns a task's history, newest first. With `instant`, returns only the outcomes of that occurrence. */
-  async ofTask(range: number, id: string, limit: number, instant?: number): Promise<PastRun[]> {
-    const isMeant = (place: PastPlace): boolean => instant === undefined || place.instant === instant
-    const found = new Map<string, PastRun | undefined>()
-    for (const entry of this.#fresh) {
-      const known = placeFrom(entry.place)
-      if (known.id === id && known.range === range && isMeant(known))
+  async ofTask(range: number, id: string, limit: number, instant?: number): Promise<HistoryRun[]> {
+    const matchesOccurrence = (place: HistoryPosition): boolean =>
+      instant === undefined || place.instant === instant
+    const found = new Map<string, HistoryRun | undefined>()
+    for (const entry of this.#sortedUnflushed) {
+      const known = decodePosition(entry.place)
+      if (known.id === id && known.range === range && matchesOccurrence(known))
         found.set(hexOf(entry.place), this.#decode(entry, range))
     }
     const keys: Uint8Array[] = []
-    const cursor = this.#store.cursor(pastOfTask(range, id))
+    const cursor = this.#store.cursor(historyKeysOfTask(range, id))
     try {
       while (keys.length < limit) {
         const page = await cursor.next(instant === undefined ? Math.min(CHUNK, limit - keys.length) : CHUNK)
         if (page.length === 0) break
         for (const [key, kind] of page) {
-          const place = placeOfTaskKey(key)
-          if (isMeant(place))
-            keys.push(pastKey(((kind[0] as number) << 8) | (kind[1] as number), placeKey(place)))
+          const place = positionOfTaskKey(key)
+          if (matchesOccurrence(place))
+            keys.push(historyKey(((kind[0] as number) << 8) | (kind[1] as number), encodePosition(place)))
         }
       }
     } finally {
@@ -159,40 +162,40 @@ export class PastReader {
   }
 
   /** Returns each run's notes from the process that wrote its outcome. */
-  async notesOf(runs: readonly PastRun[]): Promise<Array<RunNotes | undefined>> {
+  async notesOf(runs: readonly HistoryRun[]): Promise<Array<RunNotes | undefined>> {
     if (runs.length === 0) return []
-    const places = runs.map(({ ended }) => placeOfPast(ended))
+    const places = runs.map(({ ended }) => historyPositionOf(ended))
     const values = await this.#store.getMany(
-      places.map((place, i) => notesKey(place, (runs[i] as PastRun).start)),
+      places.map((place, i) => notesKey(place, (runs[i] as HistoryRun).start)),
     )
     return values.map((value, i) => {
-      const isOwn = hexOf((runs[i] as PastRun).start) === hexOf(this.#past.startNodes.own)
-      const fresh = isOwn ? this.#past.freshNotes(places[i] as PastPlace) : undefined
-      return fresh ?? (value && readable(() => decodeNotes(value)))
+      const isOwn = hexOf((runs[i] as HistoryRun).start) === hexOf(this.#history.startNodes.own)
+      const fresh = isOwn ? this.#history.pendingNotes(places[i] as HistoryPosition) : undefined
+      return fresh ?? (value && tryDecode(() => decodeNotes(value)))
     })
   }
 
   /** Returns a run's notes, merged from all nodes that recorded an attempt. */
-  async allNotesOf(place: Omit<PastPlace, 'endedAt'>): Promise<RunNotes | undefined> {
-    const fresh = this.#past.freshNotes(place)
-    const own = hexOf(notesKey(place, this.#past.startNodes.own))
+  async allNotesOf(place: Omit<HistoryPosition, 'endedAt'>): Promise<RunNotes | undefined> {
+    const fresh = this.#history.pendingNotes(place)
+    const own = hexOf(notesKey(place, this.#history.startNodes.own))
     const notes: RunNotes[] = fresh === undefined ? [] : [fresh]
     const cursor = this.#store.cursor(notesOf(place))
     try {
       for (const [key, value] of await cursor.next(CHUNK)) {
         const read =
-          fresh !== undefined && hexOf(key) === own ? undefined : readable(() => decodeNotes(value))
+          fresh !== undefined && hexOf(key) === own ? undefined : tryDecode(() => decodeNotes(value))
         if (read !== undefined) notes.push(read)
       }
     } finally {
       await cursor.close()
     }
-    return joinedNotes(notes)
+    return mergeNotes(notes)
   }
 
-  #decode({ kind, value }: Entry, range: number): PastRun | undefined {
+  #decode({ kind, value }: Entry, range: number): HistoryRun | undefined {
     try {
-      return { ...decodePast(value, range), kind, value }
+      return { ...decodeHistoryRun(value, range), kind, value }
     } catch (cause) {
       if (!(cause instanceof CorruptBytes)) throw cause
       throw new CarillonError('STORE_CORRUPT', `A run history entry is corrupt: ${cause.message}.`, {
@@ -203,11 +206,15 @@ export class PastReader {
 }
 
 function entryOf(key: Uint8Array, value: Uint8Array): Entry {
-  return { kind: ((key[2] as number) << 8) | (key[3] as number), place: key.subarray(PAST_KEY_HEAD), value }
+  return {
+    kind: ((key[2] as number) << 8) | (key[3] as number),
+    place: key.subarray(HISTORY_KEY_PREFIX_BYTES),
+    value,
+  }
 }
 
 /** One sorted input of the merge. It yields the given entries, and then those of the cursor. */
-class Source {
+class MergeSource {
   #entries: readonly Entry[]
   #at = 0
   readonly #cursor: StoreCursor | undefined
@@ -244,11 +251,11 @@ class Source {
   }
 }
 
-async function nextOf(sources: Source[]): Promise<Entry | undefined> {
-  let first: Source | undefined
+async function nextOf(sources: MergeSource[]): Promise<Entry | undefined> {
+  let first: MergeSource | undefined
   let least: Entry | undefined
   for (let i = 0; i < sources.length; i++) {
-    const source = sources[i] as Source
+    const source = sources[i] as MergeSource
     // Avoid `await` for a buffered entry. One promise per run would dominate a scan of 100,000 runs.
     const entry = source.hasHead ? source.head : await source.peek()
     if (entry === undefined) {

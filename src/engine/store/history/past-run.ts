@@ -35,17 +35,17 @@ const M = 0x6d
 const FORMAT = 1
 const ENTRY_BYTES_MAX = 1024 * 1024
 /** The run history omits results that are larger than this. */
-const PAST_RESULT_BYTES_MAX = 4096
+const HISTORY_RESULT_BYTES_MAX = 4096
 
 /** A run's sort position in the history: newest first, then by range, occurrence and task ID. */
-export interface PastPlace {
+export interface HistoryPosition {
   readonly endedAt: number
   readonly range: number
   readonly instant: number
   readonly id: string
 }
 
-export interface PastRun {
+export interface HistoryRun {
   readonly ended: EndedRun
   /** The start ID prefix of the process that wrote the outcome. It identifies the node and its attempt notes. */
   readonly start: Uint8Array
@@ -72,7 +72,7 @@ export function classOf(keepMs: number, failure: boolean): number {
   return failure ? FAILURE | hours : hours
 }
 
-export function keepMsOf(kind: number): number {
+export function retentionMsOf(kind: number): number {
   return (kind & HOURS_MAX) * HOUR_MS
 }
 
@@ -80,7 +80,7 @@ export function isFailureClass(kind: number): boolean {
   return (kind & FAILURE) !== 0
 }
 
-export function encodePast({ ended, start }: Pick<PastRun, 'ended' | 'start'>): Uint8Array {
+export function encodeHistoryRun({ ended, start }: Pick<HistoryRun, 'ended' | 'start'>): Uint8Array {
   writeEndedRun(inner, ended, false)
   outer.reset()
   outer.u8(FORMAT)
@@ -92,7 +92,7 @@ export function encodePast({ ended, start }: Pick<PastRun, 'ended' | 'start'>): 
 const [inner, outer] = [new ByteWriter(), new ByteWriter()]
 
 /** Throws CorruptBytes. */
-export function decodePast(bytes: Uint8Array, range: number): Pick<PastRun, 'ended' | 'start'> {
+export function decodeHistoryRun(bytes: Uint8Array, range: number): Pick<HistoryRun, 'ended' | 'start'> {
   const reader = new ByteReader(bytes)
   const format = reader.u8()
   if (format !== FORMAT)
@@ -102,7 +102,7 @@ export function decodePast(bytes: Uint8Array, range: number): Pick<PastRun, 'end
 }
 
 /** Copies the run, because a retry may modify the original. A large result is omitted. */
-export function pastCopy(run: Run): Run {
+export function copyForHistory(run: Run): Run {
   const copy = new Run(run.instant, run.manual)
   copy.state = run.state
   copy.attempt = run.attempt
@@ -114,17 +114,17 @@ export function pastCopy(run: Run): Run {
   copy.fence = run.fence
   copy.actor = run.actor
   copy.n = run.n
-  const isLarge = run.state === 'completed' && run.body.length > PAST_RESULT_BYTES_MAX
+  const isLarge = run.state === 'completed' && run.body.length > HISTORY_RESULT_BYTES_MAX
   if (!isLarge) copy.body = run.body
   return copy
 }
 
-export function placeOfPast({ range, taskId, run }: EndedRun): PastPlace {
+export function historyPositionOf({ range, taskId, run }: EndedRun): HistoryPosition {
   return { endedAt: run.endedAt, range, instant: run.instant, id: taskId }
 }
 
 /** A history entry that has not been flushed to the index yet. */
-export interface FreshRun {
+export interface UnflushedRun {
   readonly kind: number
   readonly place: Uint8Array
   readonly value: Uint8Array
@@ -134,7 +134,7 @@ export interface FreshRun {
 // --- keys
 
 /** Encodes a position as sortable bytes. In a run's key, these bytes follow the class. */
-export function placeKey({ endedAt, range, instant, id }: PastPlace): Uint8Array {
+export function encodePosition({ endedAt, range, instant, id }: HistoryPosition): Uint8Array {
   const key = new Uint8Array(18 + id.length)
   putF64(key, 0, -endedAt)
   key[8] = range >> 8
@@ -145,38 +145,38 @@ export function placeKey({ endedAt, range, instant, id }: PastPlace): Uint8Array
 }
 
 /** Throws CorruptBytes. */
-export function placeFrom(bytes: Uint8Array, at = 0): PastPlace {
+export function decodePosition(bytes: Uint8Array, at = 0): HistoryPosition {
   if (bytes.length < at + 19) throw new CorruptBytes('truncated run history cursor')
   const endedAt = 0 - getF64(bytes, at)
   const range = ((bytes[at + 8] as number) << 8) | (bytes[at + 9] as number)
   return { endedAt, range, instant: getF64(bytes, at + 10), id: ascii(bytes, at + 18) }
 }
 
-export const PAST_KEY_HEAD = 4
+export const HISTORY_KEY_PREFIX_BYTES = 4
 
-export function pastKey(kind: number, place: Uint8Array): Uint8Array {
-  const key = new Uint8Array(PAST_KEY_HEAD + place.length)
+export function historyKey(kind: number, place: Uint8Array): Uint8Array {
+  const key = new Uint8Array(HISTORY_KEY_PREFIX_BYTES + place.length)
   key.set([H, R, kind >> 8, kind & 255])
-  key.set(place, PAST_KEY_HEAD)
+  key.set(place, HISTORY_KEY_PREFIX_BYTES)
   return key
 }
 
 /** The key range of a class's runs that ended at or before `at` (epoch ms). */
-export function pastOlderThan(
+export function historyKeysOlderThan(
   kind: number,
   at = Number.POSITIVE_INFINITY,
 ): { gte: Uint8Array; lt: Uint8Array } {
-  const gte = new Uint8Array(PAST_KEY_HEAD + 8)
+  const gte = new Uint8Array(HISTORY_KEY_PREFIX_BYTES + 8)
   gte.set([H, R, kind >> 8, kind & 255])
-  putF64(gte, PAST_KEY_HEAD, -at)
-  return { gte, lt: pastClassEnd(kind) }
+  putF64(gte, HISTORY_KEY_PREFIX_BYTES, -at)
+  return { gte, lt: classEndKey(kind) }
 }
 
-export function pastClassEnd(kind: number): Uint8Array {
+export function classEndKey(kind: number): Uint8Array {
   return kind === 0xffff ? Uint8Array.of(H, R + 1) : Uint8Array.of(H, R, (kind + 1) >> 8, (kind + 1) & 255)
 }
 
-export function pastTaskKey({ endedAt, range, instant, id }: PastPlace): Uint8Array {
+export function historyTaskKey({ endedAt, range, instant, id }: HistoryPosition): Uint8Array {
   const key = new Uint8Array(21 + id.length)
   const at = putTask(key, range, id)
   putF64(key, at, -endedAt)
@@ -185,7 +185,7 @@ export function pastTaskKey({ endedAt, range, instant, id }: PastPlace): Uint8Ar
 }
 
 /** The key range of one task's runs. */
-export function pastOfTask(range: number, id: string): { gte: Uint8Array; lt: Uint8Array } {
+export function historyKeysOfTask(range: number, id: string): { gte: Uint8Array; lt: Uint8Array } {
   const gte = new Uint8Array(5 + id.length)
   putTask(gte, range, id)
   const lt = gte.slice()
@@ -194,7 +194,7 @@ export function pastOfTask(range: number, id: string): { gte: Uint8Array; lt: Ui
 }
 
 /** Decodes the position from a key made by `historyTaskKey`. Throws CorruptBytes. */
-export function placeOfTaskKey(key: Uint8Array): PastPlace {
+export function positionOfTaskKey(key: Uint8Array): HistoryPosition {
   const end = key.length - 17
   if (end < 5 || key[end] !== 0) throw new CorruptBytes('malformed run history key')
   const range = ((key[2] as number) << 8) | (key[3] as number)
@@ -206,14 +206,14 @@ export function placeOfTaskKey(key: Uint8Array): PastPlace {
   }
 }
 
-export function notesKey(place: Omit<PastPlace, 'endedAt'>, start: Uint8Array): Uint8Array {
-  const key = notesHead(place, START_PREFIX_BYTES)
+export function notesKey(place: Omit<HistoryPosition, 'endedAt'>, start: Uint8Array): Uint8Array {
+  const key = notesKeyPrefix(place, START_PREFIX_BYTES)
   key.set(start.subarray(0, START_PREFIX_BYTES), key.length - START_PREFIX_BYTES)
   return key
 }
 
 /** The key prefix of one run's notes, followed by `more` unused bytes. */
-function notesHead({ range, instant, id }: Omit<PastPlace, 'endedAt'>, more: number): Uint8Array {
+function notesKeyPrefix({ range, instant, id }: Omit<HistoryPosition, 'endedAt'>, more: number): Uint8Array {
   const key = new Uint8Array(13 + id.length + more)
   key[0] = H
   key[1] = N
@@ -229,8 +229,8 @@ export function isNotesKey(key: Uint8Array): boolean {
 }
 
 /** The key range of one run's notes. */
-export function notesOf(place: Omit<PastPlace, 'endedAt'>): { gte: Uint8Array; lt: Uint8Array } {
-  const gte = notesHead(place, 0)
+export function notesOf(place: Omit<HistoryPosition, 'endedAt'>): { gte: Uint8Array; lt: Uint8Array } {
+  const gte = notesKeyPrefix(place, 0)
   const lt = gte.slice()
   lt[lt.length - 1] = 1
   return { gte, lt }
@@ -264,7 +264,7 @@ export function countsBetween(from: number, to: number): { gte: Uint8Array; lt: 
 }
 
 /** Throws CorruptBytes. */
-export function countsPlace(key: Uint8Array): { hour: number; range: number } {
+export function decodeCountsKey(key: Uint8Array): { hour: number; range: number } {
   return { hour: getF64(key, 2), range: ((key[10] as number) << 8) | (key[11] as number) }
 }
 
@@ -275,8 +275,8 @@ export function startKey(start: Uint8Array): Uint8Array {
   return Uint8Array.of(H, B, ...start.subarray(0, START_PREFIX_BYTES))
 }
 
-export const PAST_META_KEY = Uint8Array.of(H, M)
-export const LACKING_KEY = Uint8Array.of(H, 0x77)
+export const HISTORY_META_KEY = Uint8Array.of(H, M)
+export const UNFETCHED_RANGES_KEY = Uint8Array.of(H, 0x77)
 
 function putTask(key: Uint8Array, range: number, id: string): number {
   key.set([H, T, range >> 8, range & 255])

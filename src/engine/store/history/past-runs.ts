@@ -7,8 +7,8 @@
  * flush. Attempt notes (attempt-notes.ts) are written separately.
  */
 
-import { readable } from '../../../lib/bytes.ts'
-import { openJson, sealJson } from '../../../lib/checksum.ts'
+import { tryDecode } from '../../../lib/bytes.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
 import type { Run, TaskRecord } from '../../../model/task/record.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import type { Clock } from '../../../ports/clock.ts'
@@ -17,20 +17,20 @@ import type { RetryingStore } from '../retrying-store.ts'
 import { ATTEMPTS_MAX, decodeNotes, encodeNotes, type RunNotes } from './attempt-notes.ts'
 import type { EndedRun } from './ended-run.ts'
 import { LastSuccesses } from './last-successes.ts'
-import type { PastRunsOptions } from './options.ts'
-import { PastOwners, SEEN_KEY, StartNodes } from './past-owners.ts'
+import type { RunHistoryOptions } from './options.ts'
+import { NodesByStartId, OwnershipHistory, SEEN_KEY } from './past-owners.ts'
 import {
-  encodePast,
-  type FreshRun,
+  copyForHistory,
+  decodePosition,
+  encodeHistoryRun,
+  encodePosition,
+  HISTORY_META_KEY,
+  type HistoryPosition,
+  historyKey,
+  historyPositionOf,
+  historyTaskKey,
   notesKey,
-  PAST_META_KEY,
-  type PastPlace,
-  pastCopy,
-  pastKey,
-  pastTaskKey,
-  placeFrom,
-  placeKey,
-  placeOfPast,
+  type UnflushedRun,
 } from './past-run.ts'
 import { Retention } from './retention.ts'
 import { RunCounts } from './run-counts.ts'
@@ -42,17 +42,17 @@ export interface WrittenNotes {
   readonly value: Uint8Array
 }
 
-export interface FreshOfRange {
+export interface UnflushedRangeRun {
   readonly range: number
-  readonly run: Pick<FreshRun, 'kind' | 'place' | 'value'>
+  readonly run: Pick<UnflushedRun, 'kind' | 'place' | 'value'>
 }
 
-interface FreshNotes {
-  readonly place: Omit<PastPlace, 'endedAt'>
+interface PendingNotes {
+  readonly place: Omit<HistoryPosition, 'endedAt'>
   readonly notes: () => RunNotes
 }
 
-interface PastMeta {
+interface HistoryMeta {
   /** The hourly counts include all journal blobs up to this number. */
   readonly countedSeq: number
   /** The size of each retention class, in bytes. */
@@ -61,23 +61,23 @@ interface PastMeta {
   readonly hasSuccesses?: boolean
 }
 
-const NOTES_MS = 1000
+const NOTES_WRITE_DELAY_MS = 1000
 /** The maximum number of unjournaled runs in one write. */
-const RUNS_AT_ONCE = 500
+const RUNS_PER_WRITE = 500
 /** The maximum number of notes in one write. Larger batches delay due runs: 1,000 notes take 20 ms. */
-const NOTES_AT_ONCE = 64
+const NOTES_PER_WRITE = 64
 /** If this many notes are waiting to be written, an unfinished run's notes are written only when the run ends. */
 const OPEN_NOTES_MAX = 1000
 
-export class PastRuns {
+export class RunHistoryStore {
   readonly #clock: Clock
   readonly #store: RetryingStore
   readonly counts: RunCounts
-  readonly startNodes: StartNodes
-  readonly owners: PastOwners
+  readonly startNodes: NodesByStartId
+  readonly owners: OwnershipHistory
   readonly successes: LastSuccesses
   readonly #retention: Retention
-  #fresh: FreshRun[] = []
+  #unflushed: UnflushedRun[] = []
   /** Incremented whenever `unflushed` changes. */
   version = 0
   #countedSeq = 0
@@ -85,30 +85,31 @@ export class PastRuns {
   /** True if the store had no run history when it was opened. */
   isNew = false
   /** Attempt notes that are waiting to be written. */
-  readonly #notes = new Map<string, FreshNotes>()
+  readonly #notes = new Map<string, PendingNotes>()
   /** Unflushed runs that must survive a restart, although no journal entry restores them. */
-  #unjournaled = new Set<FreshRun>()
+  #unjournaled = new Set<UnflushedRun>()
   #notesTimer: { cancel(): void } | undefined
   /** Called with local notes and runs that must be sent to the other replicas. */
-  noted: (notes: readonly WrittenNotes[], runs: readonly FreshOfRange[]) => void = () => undefined
+  onNotesWritten: (notes: readonly WrittenNotes[], runs: readonly UnflushedRangeRun[]) => void = () =>
+    undefined
   /** Called after `adopt` has stored new runs. */
-  adopted: () => void = () => undefined
+  onAdopted: () => void = () => undefined
   /** Called when other replicas have history for the range that this replica cannot derive from changes. */
-  incomplete: (range: number) => void = () => undefined
+  onIncomplete: (range: number) => void = () => undefined
   /** Called when the range's tasks are deleted from this store. */
-  deleted: (range: number) => void = () => undefined
+  onRangeDeleted: (range: number) => void = () => undefined
 
-  constructor(options: PastRunsOptions, clock: Clock, store: RetryingStore) {
+  constructor(options: RunHistoryOptions, clock: Clock, store: RetryingStore) {
     this.#clock = clock
     this.#store = store
     this.counts = new RunCounts(store)
-    this.startNodes = new StartNodes(store)
-    this.owners = new PastOwners(store, () => clock.now())
+    this.startNodes = new NodesByStartId(store)
+    this.owners = new OwnershipHistory(store, () => clock.now())
     this.successes = new LastSuccesses(store)
     const { counts, owners, successes } = this
     this.#retention = new Retention(options, {
       ...{ clock, store, counts, owners, successes },
-      keepFresh: isYoung => this.#keepFresh(isYoung),
+      filterUnflushed: isRetained => this.#filterUnflushed(isRetained),
       metaOp: () => this.#metaOp(),
     })
   }
@@ -118,14 +119,14 @@ export class PastRuns {
     await this.startNodes.open(ownStart, node)
     // Store this boot's node name now. The next boot may replay its runs before any flush has happened.
     await this.#store.write(this.startNodes.takeOps(), false)
-    const [value, seen] = await this.#store.getMany([PAST_META_KEY, SEEN_KEY])
+    const [value, seen] = await this.#store.getMany([HISTORY_META_KEY, SEEN_KEY])
     this.owners.open(seen)
     this.isNew = value === undefined
     if (value === undefined) return
-    const { countedSeq, classes, hasSuccesses } = openJson(
+    const { countedSeq, classes, hasSuccesses } = parseChecksummedJson(
       value,
       'the saved size of the run history',
-      read => read as PastMeta,
+      read => read as HistoryMeta,
     )
     this.#retention.hasSuccesses = hasSuccesses === true
     this.#countedSeq = countedSeq
@@ -138,7 +139,7 @@ export class PastRuns {
   }
 
   /** Announces the blob that is replayed next, so that no run is counted twice. Pass undefined when replay ends. */
-  replaying(seq: number | undefined): void {
+  setReplayPosition(seq: number | undefined): void {
     this.#isCounting = seq === undefined || seq > this.#countedSeq
   }
 
@@ -155,7 +156,7 @@ export class PastRuns {
     if (kind === undefined) return false
     const { id, life, firstLife, fired, lastAt } = record
     const task = { definition, fired, lastAt, earlier: NO_INSTANTS }
-    this.#keep(kind, { taskId: id, name, range, life, firstLife, recurring: false, run, task })
+    this.#addEntry(kind, { taskId: id, name, range, life, firstLife, recurring: false, run, task })
     return true
   }
 
@@ -163,10 +164,10 @@ export class PastRuns {
    * Adds a run that appears in no change, and sends it to the other replicas. With `isDurable`, the run is written with
    * the next batch of notes.
    */
-  addHere(record: TaskRecord, run: Run, isDurable = false): void {
+  addUnjournaled(record: TaskRecord, run: Run, isDurable = false): void {
     if (!this.add(record, run)) return
-    const last = this.#fresh.at(-1) as FreshRun
-    this.noted([], [{ range: record.range, run: last }])
+    const last = this.#unflushed.at(-1) as UnflushedRun
+    this.onNotesWritten([], [{ range: record.range, run: last }])
     if (!isDurable) return
     this.#unjournaled.add(last)
     this.#writeSoon()
@@ -177,7 +178,7 @@ export class PastRuns {
     const { range, name, run, task } = ended
     if (this.#isCounting) this.counts.add(range, name, run.state as RunEnd, run.endedAt)
     const kind = this.#retention.classOf(name, task?.definition.policy, run, task?.definition.tenant)
-    if (kind !== undefined) this.#keep(kind, ended)
+    if (kind !== undefined) this.#addEntry(kind, ended)
   }
 
   /** Counts a completed run without decoding or storing it. */
@@ -185,19 +186,19 @@ export class PastRuns {
     if (this.#isCounting) this.counts.add(range, name, 'completed', at)
   }
 
-  #keep(kind: number, ended: EndedRun): void {
-    const run = pastCopy(ended.run)
-    const place = placeKey(placeOfPast(ended))
-    const value = encodePast({ ended: { ...ended, run }, start: this.startNodes.of(run.actor) })
-    this.#fresh.push({ kind, place, value, runsMax: ended.task?.definition.policy.keep?.runs })
+  #addEntry(kind: number, ended: EndedRun): void {
+    const run = copyForHistory(ended.run)
+    const place = encodePosition(historyPositionOf(ended))
+    const value = encodeHistoryRun({ ended: { ...ended, run }, start: this.startNodes.of(run.actor) })
+    this.#unflushed.push({ kind, place, value, runsMax: ended.task?.definition.policy.keep?.runs })
     this.version++
   }
 
-  #keepFresh(isYoung: (run: FreshRun) => boolean): readonly FreshRun[] {
-    if (this.#fresh.every(isYoung)) return this.#fresh
-    this.#fresh = this.#fresh.filter(isYoung)
+  #filterUnflushed(isRetained: (run: UnflushedRun) => boolean): readonly UnflushedRun[] {
+    if (this.#unflushed.every(isRetained)) return this.#unflushed
+    this.#unflushed = this.#unflushed.filter(isRetained)
     this.version++
-    return this.#fresh
+    return this.#unflushed
   }
 
   /** Deletes runs that exceed the age or size limit. Call this every second. */
@@ -207,8 +208,8 @@ export class PastRuns {
 
   // --- flushing
 
-  get fresh(): readonly FreshRun[] {
-    return this.#fresh
+  get unflushed(): readonly UnflushedRun[] {
+    return this.#unflushed
   }
 
   /** Reads the stored values that `takeOps` updates. */
@@ -222,7 +223,7 @@ export class PastRuns {
    * the last journal blob with an applied change.
    */
   takeOps(seq: number): { ops: StoreOp[]; stored: () => void } {
-    const taken = [...this.#fresh]
+    const taken = [...this.#unflushed]
     const ops: StoreOp[] = []
     for (const run of taken) this.#put(run, ops)
     const successes = this.successes.takeOps()
@@ -233,32 +234,36 @@ export class PastRuns {
     const stored = (): void => {
       successes.stored()
       const written = new Set(taken)
-      this.#fresh = this.#fresh.filter(run => !written.has(run))
+      this.#unflushed = this.#unflushed.filter(run => !written.has(run))
       this.version++
-      this.#retention.limitTasks(taken)
+      this.#retention.enforceTaskLimits(taken)
     }
     return { ops, stored }
   }
 
-  #put({ kind, place, value }: Pick<FreshRun, 'kind' | 'place' | 'value'>, ops: StoreOp[]): void {
-    ops.push({ type: 'put', key: pastKey(kind, place), value })
-    ops.push({ type: 'put', key: pastTaskKey(placeFrom(place)), value: Uint8Array.of(kind >> 8, kind & 255) })
+  #put({ kind, place, value }: Pick<UnflushedRun, 'kind' | 'place' | 'value'>, ops: StoreOp[]): void {
+    ops.push({ type: 'put', key: historyKey(kind, place), value })
+    ops.push({
+      type: 'put',
+      key: historyTaskKey(decodePosition(place)),
+      value: Uint8Array.of(kind >> 8, kind & 255),
+    })
     this.#retention.added(kind, place, value)
   }
 
   #metaOp(): StoreOp {
-    const meta: PastMeta = {
+    const meta: HistoryMeta = {
       countedSeq: this.#countedSeq,
       classes: Object.fromEntries(this.classes),
       hasSuccesses: this.#retention.hasSuccesses,
     }
-    return { type: 'put', key: PAST_META_KEY, value: sealJson(meta) }
+    return { type: 'put', key: HISTORY_META_KEY, value: toChecksummedJson(meta) }
   }
 
   // --- notes
 
   /** Writes a run's notes within a second. The `notes` callback is evaluated at that time. */
-  note(place: Omit<PastPlace, 'endedAt'>, notes: () => RunNotes, isLast: boolean): void {
+  queueNotes(place: Omit<HistoryPosition, 'endedAt'>, notes: () => RunNotes, isLast: boolean): void {
     // Skipping is safe, because a run's final notes include all earlier ones.
     if (!isLast && this.#notes.size >= OPEN_NOTES_MAX) return
     this.#notes.set(nameOf(place), { place, notes })
@@ -266,9 +271,9 @@ export class PastRuns {
   }
 
   #writeSoon(): void {
-    this.#notesTimer ??= this.#clock.setTimer(NOTES_MS, () => {
+    this.#notesTimer ??= this.#clock.setTimer(NOTES_WRITE_DELAY_MS, () => {
       this.#notesTimer = undefined
-      this.writeNotes(NOTES_AT_ONCE).catch(() => undefined)
+      this.writeNotes(NOTES_PER_WRITE).catch(() => undefined)
     })
   }
 
@@ -276,35 +281,35 @@ export class PastRuns {
    * Writes the pending notes. The default is a single batch, because shutdown has little time. Callers may ignore
    * errors, because a store failure stops the engine.
    */
-  async writeNotes(atOnce = Number.POSITIVE_INFINITY): Promise<void> {
+  async writeNotes(batchSize = Number.POSITIVE_INFINITY): Promise<void> {
     const names = [...this.#notes.keys()]
-    for (let at = 0; at < names.length; at += atOnce)
-      await this.#writeSome(names.slice(at, at + atOnce), at + atOnce >= names.length)
+    for (let at = 0; at < names.length; at += batchSize)
+      await this.#writeNotesBatch(names.slice(at, at + batchSize), at + batchSize >= names.length)
     if (this.#unjournaled.size > 0) await this.#writeUnjournaled()
   }
 
   async #writeUnjournaled(): Promise<void> {
     const taken = this.#unjournaled
     this.#unjournaled = new Set()
-    const runs = this.#fresh.filter(run => taken.has(run))
-    for (let at = 0; at < runs.length; at += RUNS_AT_ONCE)
-      await this.adopt(runs.slice(at, at + RUNS_AT_ONCE), [], true)
-    this.#keepFresh(run => !taken.has(run))
+    const runs = this.#unflushed.filter(run => taken.has(run))
+    for (let at = 0; at < runs.length; at += RUNS_PER_WRITE)
+      await this.adopt(runs.slice(at, at + RUNS_PER_WRITE), [], true)
+    this.#filterUnflushed(run => !taken.has(run))
   }
 
   /**
    * Writes the current notes of these runs. The last batch is synced, because no later write is guaranteed to follow.
    */
-  async #writeSome(names: readonly string[], isLast: boolean): Promise<void> {
+  async #writeNotesBatch(names: readonly string[], isLast: boolean): Promise<void> {
     const taken = names.map(name => this.#notes.get(name))
     const written: WrittenNotes[] = []
-    for (const { place, notes } of taken.filter(fresh => fresh !== undefined)) {
+    for (const { place, notes } of taken.filter(unflushed => unflushed !== undefined)) {
       const key = notesKey(place, this.startNodes.own)
       written.push({ range: place.range, key, value: encodeNotes(await this.#withEarlier(key, notes())) })
     }
-    this.noted(written, [])
-    const rest = [...this.startNodes.takeOps(), ...this.owners.takeOps()]
-    await this.#store.write([...written.map(putOf), ...rest], isLast)
+    this.onNotesWritten(written, [])
+    const extraOps = [...this.startNodes.takeOps(), ...this.owners.takeOps()]
+    await this.#store.write([...written.map(putOf), ...extraOps], isLast)
     for (const [i, name] of names.entries()) if (this.#notes.get(name) === taken[i]) this.#notes.delete(name)
   }
 
@@ -315,7 +320,7 @@ export class PastRuns {
     const first = notes.attempts[0]?.attempt ?? 1
     if (first <= 1) return notes
     const [value] = await this.#store.getMany([key])
-    const before = value && readable(() => decodeNotes(value))
+    const before = value && tryDecode(() => decodeNotes(value))
     if (before === undefined) return notes
     const earlier = before.attempts.filter(({ attempt, end }) => attempt < first && end !== 'open')
     const firstLine = notes.lines[0]?.at ?? Number.POSITIVE_INFINITY
@@ -327,7 +332,7 @@ export class PastRuns {
   }
 
   /** Returns this process's notes for the run, if they have not been written yet. */
-  freshNotes(place: Omit<PastPlace, 'endedAt'>): RunNotes | undefined {
+  pendingNotes(place: Omit<HistoryPosition, 'endedAt'>): RunNotes | undefined {
     return this.#notes.get(nameOf(place))?.notes()
   }
 
@@ -338,16 +343,16 @@ export class PastRuns {
 
   /** Stores runs from another replica. `extraOps` are written in the same batch. */
   async adopt(
-    runs: readonly Pick<FreshRun, 'kind' | 'place' | 'value'>[],
-    rest: readonly StoreOp[],
+    runs: readonly Pick<UnflushedRun, 'kind' | 'place' | 'value'>[],
+    extraOps: readonly StoreOp[],
     sync = false,
   ): Promise<void> {
-    const keys = runs.map(({ kind, place }) => pastKey(kind, place))
+    const keys = runs.map(({ kind, place }) => historyKey(kind, place))
     const known = await this.#store.getMany(keys)
-    const ops: StoreOp[] = [...rest]
+    const ops: StoreOp[] = [...extraOps]
     for (const [i, run] of runs.entries()) if (known[i] === undefined) this.#put(run, ops)
     if (ops.length > 0) await this.#store.write([...ops, this.#metaOp()], sync)
-    if (known.includes(undefined)) this.adopted()
+    if (known.includes(undefined)) this.onAdopted()
   }
 
   /** Writes the remaining notes. Everything else can be recovered from the journal. */
@@ -360,7 +365,7 @@ export class PastRuns {
 
 const NO_INSTANTS: readonly number[] = Object.freeze([])
 
-function nameOf({ range, instant, id }: Omit<PastPlace, 'endedAt'>): string {
+function nameOf({ range, instant, id }: Omit<HistoryPosition, 'endedAt'>): string {
   return `${range} ${instant} ${id}`
 }
 

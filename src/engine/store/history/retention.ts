@@ -13,26 +13,26 @@ import type { StoreOp } from '../../../ports/store.ts'
 import { taskKey } from '../keys.ts'
 import type { RetryingStore } from '../retrying-store.ts'
 import type { LastSuccesses } from './last-successes.ts'
-import type { PastRunsOptions } from './options.ts'
-import type { PastOwners } from './past-owners.ts'
+import type { RunHistoryOptions } from './options.ts'
+import type { OwnershipHistory } from './past-owners.ts'
 import {
   classOf,
-  decodePast,
-  type FreshRun,
+  decodeHistoryRun,
+  decodePosition,
+  encodePosition,
+  HISTORY_KEY_PREFIX_BYTES,
+  type HistoryPosition,
+  historyKey,
+  historyKeysOfTask,
+  historyKeysOlderThan,
+  historyTaskKey,
   isFailure,
   isFailureClass,
-  keepMsOf,
   notesBefore,
   notesKey,
-  PAST_KEY_HEAD,
-  type PastPlace,
-  pastKey,
-  pastOfTask,
-  pastOlderThan,
-  pastTaskKey,
-  placeFrom,
-  placeKey,
-  placeOfTaskKey,
+  positionOfTaskKey,
+  retentionMsOf,
+  type UnflushedRun,
 } from './past-run.ts'
 import type { RunCounts } from './run-counts.ts'
 
@@ -46,40 +46,40 @@ const TENANT_SHARE = 1 / 20
 /** Beyond this number of classes, retention times are rounded up, because a query needs one cursor per class. */
 const CLASSES_MAX = 24
 
-interface Allowance {
+interface SamplingQuota {
   hour: number
-  ofHour: number
+  hourCount: number
   minute: number
-  ofMinute: number
+  minuteCount: number
 }
 
 interface RetentionParts {
   readonly clock: Clock
   readonly store: RetryingStore
   readonly counts: RunCounts
-  readonly owners: PastOwners
+  readonly owners: OwnershipHistory
   readonly successes: LastSuccesses
   /** Discards the unflushed runs that fail the predicate, and returns the rest. */
-  readonly keepFresh: (isYoung: (run: FreshRun) => boolean) => readonly FreshRun[]
+  readonly filterUnflushed: (isRetained: (run: UnflushedRun) => boolean) => readonly UnflushedRun[]
   /** The operation that writes the sizes of the classes. */
   readonly metaOp: () => StoreOp
 }
 
 export class Retention {
-  readonly #options: PastRunsOptions
+  readonly #options: RunHistoryOptions
   readonly #parts: RetentionParts
   readonly #clock: Clock
   readonly #store: RetryingStore
   /** The size of each retention class on disk, in bytes. */
   readonly classes = new Map<number, number>()
-  readonly #allowances = new RecentMap<string, Allowance>()
+  readonly #quotas = new RecentMap<string, SamplingQuota>()
   /** False if an older version wrote the store, so last successes must still be extracted from the run history. */
   hasSuccesses = true
   #sweptAt = Number.NEGATIVE_INFINITY
   #sweeping = false
   #stopped = false
 
-  constructor(options: PastRunsOptions, parts: RetentionParts) {
+  constructor(options: RunHistoryOptions, parts: RetentionParts) {
     this.#options = options
     this.#parts = parts
     this.#clock = parts.clock
@@ -96,12 +96,12 @@ export class Retention {
     const { failedMs, othersMs } = this.#options
     const failure = isFailure(run.state)
     // A manual retry is retained as long as the failure before it. Otherwise the failure would look unresolved.
-    const isAgain = run.retryRound > 0
+    const isManualRetry = run.retryRound > 0
     const keep = policy?.keep
-    const keepMs = keep?.ageMs ?? (failure || isAgain ? failedMs : othersMs)
+    const keepMs = keep?.ageMs ?? (failure || isManualRetry ? failedMs : othersMs)
     if (keep?.runs === 0 || keepMs === 0) return undefined
-    const isOneOfMany = !failure && !isAgain && keep === undefined
-    if (isOneOfMany && !this.#allows(name, run.endedAt) && !this.#allowsTenant(name, run.endedAt, tenant))
+    const isSampled = !failure && !isManualRetry && keep === undefined
+    if (isSampled && !this.#takeQuota(name, run.endedAt) && !this.#takeTenantQuota(name, run.endedAt, tenant))
       return undefined
     if (run.endedAt < this.#clock.now() - keepMs) return undefined
     const kind = classOf(keepMs, failure)
@@ -110,34 +110,34 @@ export class Retention {
   }
 
   /** Each tenant has its own quota, so that a busy tenant cannot crowd out the others. */
-  #allowsTenant(name: string, at: number, tenant: string | undefined): boolean {
-    return tenant !== undefined && this.#allows(`${name}\0${tenant}`, at, TENANT_SHARE)
+  #takeTenantQuota(name: string, at: number, tenant: string | undefined): boolean {
+    return tenant !== undefined && this.#takeQuota(`${name}\0${tenant}`, at, TENANT_SHARE)
   }
 
-  #allows(name: string, at: number, share = 1): boolean {
+  #takeQuota(name: string, at: number, share = 1): boolean {
     const hourMax = this.#options.hourMax * share
     const minuteMax = this.#options.minuteMax * share
-    let allowance = this.#allowances.get(name)
-    if (allowance === undefined) {
-      if (this.#allowances.size >= HANDLERS_MAX) this.#allowances.clear()
-      allowance = { hour: 0, ofHour: 0, minute: 0, ofMinute: 0 }
-      this.#allowances.set(name, allowance)
+    let quota = this.#quotas.get(name)
+    if (quota === undefined) {
+      if (this.#quotas.size >= HANDLERS_MAX) this.#quotas.clear()
+      quota = { hour: 0, hourCount: 0, minute: 0, minuteCount: 0 }
+      this.#quotas.set(name, quota)
     }
     const minute = Math.floor(at / MINUTE_MS)
-    if (minute !== allowance.minute) {
-      allowance.minute = minute
-      allowance.ofMinute = 0
+    if (minute !== quota.minute) {
+      quota.minute = minute
+      quota.minuteCount = 0
       const hour = Math.floor(at / HOUR_MS)
-      if (hour !== allowance.hour) {
-        allowance.hour = hour
-        allowance.ofHour = 0
+      if (hour !== quota.hour) {
+        quota.hour = hour
+        quota.hourCount = 0
       }
     }
-    if (allowance.ofHour < hourMax) {
-      allowance.ofHour++
+    if (quota.hourCount < hourMax) {
+      quota.hourCount++
       return true
     }
-    return allowance.ofMinute++ < minuteMax
+    return quota.minuteCount++ < minuteMax
   }
 
   /** Adds a written run to the size of its class. */
@@ -165,15 +165,16 @@ export class Retention {
   }
 
   /** Migrates an older store by extracting each task's last success from the run history before it expires. */
-  async #findSuccesses(): Promise<void> {
+  async #migrateLastSuccesses(): Promise<void> {
     for (const kind of [...this.classes.keys()].filter(each => !isFailureClass(each))) {
-      const cursor = this.#store.cursor(pastOlderThan(kind))
+      const cursor = this.#store.cursor(historyKeysOlderThan(kind))
       try {
         for (;;) {
           const page = await cursor.next(SWEEP_RUNS)
           if (page.length === 0 || this.#stopped) break
           const runs = page.map(
-            ([key, value]) => decodePast(value, placeFrom(key, PAST_KEY_HEAD).range).ended,
+            ([key, value]) =>
+              decodeHistoryRun(value, decodePosition(key, HISTORY_KEY_PREFIX_BYTES).range).ended,
           )
           const found = runs.filter(
             ({ run, task }) => run.state === 'completed' && task?.definition.recurring === true,
@@ -196,31 +197,32 @@ export class Retention {
   }
 
   async #sweep(now: number): Promise<boolean> {
-    if (!this.hasSuccesses) await this.#findSuccesses()
-    const isYoung = ({ kind, place }: FreshRun): boolean => placeFrom(place).endedAt >= now - keepMsOf(kind)
-    const freshKinds = new Set(this.#parts.keepFresh(isYoung).map(({ kind }) => kind))
+    if (!this.hasSuccesses) await this.#migrateLastSuccesses()
+    const isRetained = ({ kind, place }: UnflushedRun): boolean =>
+      decodePosition(place).endedAt >= now - retentionMsOf(kind)
+    const freshKinds = new Set(this.#parts.filterUnflushed(isRetained).map(({ kind }) => kind))
     let isDone = true
     for (const kind of this.classes.keys())
-      if (!(await this.#deleteOldest(kind, now - keepMsOf(kind)))) isDone = false
+      if (!(await this.#deleteExpired(kind, now - retentionMsOf(kind)))) isDone = false
     const total = [...this.classes.values()].reduce((sum, bytes) => sum + bytes, 0)
     if (total > this.#options.bytesMax) {
       const [fullest] = [...this.classes]
         .filter(([, bytes]) => bytes > 0)
         .sort(([a, ofA], [b, ofB]) => Number(isFailureClass(a)) - Number(isFailureClass(b)) || ofB - ofA)
-      if (fullest !== undefined) await this.#deleteSome(fullest[0], total - this.#options.bytesMax)
+      if (fullest !== undefined) await this.#freeBytes(fullest[0], total - this.#options.bytesMax)
       isDone = false
     }
     const { failedMs } = this.#options
-    await this.#store.clear(this.#parts.counts.forget(now - failedMs))
-    const longest = Math.max(failedMs, ...[...this.classes.keys(), ...freshKinds].map(keepMsOf))
+    await this.#store.clear(this.#parts.counts.expireBefore(now - failedMs))
+    const longest = Math.max(failedMs, ...[...this.classes.keys(), ...freshKinds].map(retentionMsOf))
     await this.#store.clear(notesBefore(now - 2 * longest))
-    await this.#parts.owners.forget(now - longest)
+    await this.#parts.owners.expireBefore(now - longest)
     return isDone
   }
 
   /** Deletes one page of expired runs. Returns false if more may remain. */
-  async #deleteOldest(kind: number, before: number): Promise<boolean> {
-    const cursor = this.#store.cursor(pastOlderThan(kind, before))
+  async #deleteExpired(kind: number, before: number): Promise<boolean> {
+    const cursor = this.#store.cursor(historyKeysOlderThan(kind, before))
     try {
       const page = await cursor.next(SWEEP_RUNS)
       if (page.length > 0) await this.#delete(kind, page)
@@ -232,8 +234,8 @@ export class Retention {
   }
 
   /** Deletes the oldest runs of a class until `bytes` are freed or the class is empty. */
-  async #deleteSome(kind: number, bytes: number): Promise<void> {
-    const cursor = this.#store.store.cursor({ ...pastOlderThan(kind), reverse: true })
+  async #freeBytes(kind: number, bytes: number): Promise<void> {
+    const cursor = this.#store.store.cursor({ ...historyKeysOlderThan(kind), reverse: true })
     try {
       for (let left = bytes; left > 0 && !this.#stopped; ) {
         const page = await cursor.next(SWEEP_RUNS)
@@ -253,10 +255,10 @@ export class Retention {
     const ops: StoreOp[] = []
     let bytes = 0
     for (const [key, value] of page) {
-      const place = placeFrom(key, PAST_KEY_HEAD)
-      ops.push({ type: 'del', key }, { type: 'del', key: pastTaskKey(place) })
+      const place = decodePosition(key, HISTORY_KEY_PREFIX_BYTES)
+      ops.push({ type: 'del', key }, { type: 'del', key: historyTaskKey(place) })
       ops.push({ type: 'del', key: notesKey(place, value.subarray(1, 1 + START_PREFIX_BYTES)) })
-      bytes += sizeOf(key.subarray(PAST_KEY_HEAD), value)
+      bytes += sizeOf(key.subarray(HISTORY_KEY_PREFIX_BYTES), value)
     }
     this.#resize(kind, -bytes)
     await this.#store.write([...ops, this.#parts.metaOp()], false)
@@ -264,11 +266,11 @@ export class Retention {
   }
 
   /** Enforces `keep.runs` for the tasks of these runs. */
-  limitTasks(runs: readonly FreshRun[]): void {
-    const tasks = new Map<string, { readonly place: PastPlace; readonly runsMax: number }>()
+  enforceTaskLimits(runs: readonly UnflushedRun[]): void {
+    const tasks = new Map<string, { readonly place: HistoryPosition; readonly runsMax: number }>()
     for (const { place, runsMax } of runs) {
       if (runsMax === undefined) continue
-      const known = placeFrom(place)
+      const known = decodePosition(place)
       tasks.set(known.id, { place: known, runsMax })
     }
     if (tasks.size === 0 || this.#stopped) return
@@ -279,8 +281,8 @@ export class Retention {
     limit().catch(() => undefined)
   }
 
-  async #limitTask({ range, id }: PastPlace, runsMax: number): Promise<void> {
-    const cursor = this.#store.cursor(pastOfTask(range, id))
+  async #limitTask({ range, id }: HistoryPosition, runsMax: number): Promise<void> {
+    const cursor = this.#store.cursor(historyKeysOfTask(range, id))
     try {
       for (let seen = 0; !this.#stopped; ) {
         const page = await cursor.next(SWEEP_RUNS)
@@ -289,7 +291,7 @@ export class Retention {
         seen += page.length
         for (const [key, kind] of over) {
           const number = ((kind[0] as number) << 8) | (kind[1] as number)
-          const run = pastKey(number, placeKey(placeOfTaskKey(key)))
+          const run = historyKey(number, encodePosition(positionOfTaskKey(key)))
           const [value] = await this.#store.getMany([run])
           if (value !== undefined) await this.#delete(number, [[run, value]])
         }

@@ -4,12 +4,12 @@
  * counts only later runs.
  */
 
-import { openJson, sealJson } from '../../../lib/checksum.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
 import { RecentMap } from '../../../lib/fast-maps.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import type { KeyRange, StoreOp } from '../../../ports/store.ts'
 import type { SharedStore } from '../retrying-store.ts'
-import { countsBetween, countsKey, countsPlace, hourOf } from './past-run.ts'
+import { countsBetween, countsKey, decodeCountsKey, hourOf } from './past-run.ts'
 
 /** This order is part of the storage format. Add new states at the end. */
 export const COUNTED: readonly RunEnd[] = ['completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown']
@@ -17,31 +17,31 @@ export const COUNTED: readonly RunEnd[] = ['completed', 'failed', 'cancelled', '
 /** For each handler, the number of runs that ended in each state of COUNTED. */
 type HourCounts = Map<string, number[]>
 
-interface Place {
+interface HourBucket {
   readonly hour: number
   readonly range: number
 }
 
 /** The maximum number of cached (hour, range) entries. This is enough for the current hour of all ranges. */
-const KNOWN_MAX = 2048
+const CACHE_SIZE_MAX = 2048
 
 export class RunCounts {
   readonly #store: Pick<SharedStore, 'getMany' | 'cursor'>
   /** The counts since the last flush, by hour and range. */
-  #fresh = new RecentMap<number, HourCounts>()
+  #unflushed = new RecentMap<number, HourCounts>()
   /** A cache of the counts on disk. */
-  readonly #known = new Map<number, HourCounts>()
+  readonly #cache = new Map<number, HourCounts>()
 
   constructor(store: Pick<SharedStore, 'getMany' | 'cursor'>) {
     this.#store = store
   }
 
   add(range: number, name: string, state: RunEnd, endedAt: number, count = 1): void {
-    const number = numberOf(hourOf(endedAt), range)
-    let counts = this.#fresh.get(number)
+    const bucketId = bucketIdOf(hourOf(endedAt), range)
+    let counts = this.#unflushed.get(bucketId)
     if (counts === undefined) {
       counts = new RecentMap()
-      this.#fresh.set(number, counts)
+      this.#unflushed.set(bucketId, counts)
     }
     addTo(counts, name, COUNTED.indexOf(state), count)
   }
@@ -49,26 +49,26 @@ export class RunCounts {
   /** Reads the stored counts of the hours that have changed. Call this before `takeOps`. */
   async load(): Promise<void> {
     for (;;) {
-      const missing = [...this.#fresh.keys()].filter(number => !this.#known.has(number))
+      const missing = [...this.#unflushed.keys()].filter(bucketId => !this.#cache.has(bucketId))
       if (missing.length === 0) return
-      if (this.#known.size > KNOWN_MAX) this.#known.clear()
+      if (this.#cache.size > CACHE_SIZE_MAX) this.#cache.clear()
       const values = await this.#store.getMany(missing.map(keyOf))
-      for (const [i, number] of missing.entries()) {
+      for (const [i, bucketId] of missing.entries()) {
         const value = values[i]
-        this.#known.set(number, value === undefined ? new Map() : decodeCounts(value))
+        this.#cache.set(bucketId, value === undefined ? new Map() : decodeCounts(value))
       }
     }
   }
 
   takeOps(): StoreOp[] {
     const ops: StoreOp[] = []
-    for (const [number, counts] of this.#fresh) {
-      const known = this.#known.get(number)
+    for (const [bucketId, counts] of this.#unflushed) {
+      const known = this.#cache.get(bucketId)
       if (known === undefined) continue
       for (const [name, states] of counts)
         for (const [state, count] of states.entries()) addTo(known, name, state, count)
-      ops.push({ type: 'put', key: keyOf(number), value: encodeCounts(known) })
-      this.#fresh.delete(number)
+      ops.push({ type: 'put', key: keyOf(bucketId), value: encodeCounts(known) })
+      this.#unflushed.delete(bucketId)
     }
     return ops
   }
@@ -77,13 +77,13 @@ export class RunCounts {
    * Merges another replica's counts for an hour, and returns the write. The higher count wins, because either replica
    * may have started counting late.
    */
-  async merge(place: Place, theirs: HourCounts): Promise<StoreOp> {
-    const number = numberOf(place.hour, place.range)
-    const [value] = await this.#store.getMany([keyOf(number)])
-    const known = this.#known.get(number) ?? (value === undefined ? new Map() : decodeCounts(value))
-    const fresh = this.#fresh.get(number)
+  async merge(place: HourBucket, theirs: HourCounts): Promise<StoreOp> {
+    const bucketId = bucketIdOf(place.hour, place.range)
+    const [value] = await this.#store.getMany([keyOf(bucketId)])
+    const known = this.#cache.get(bucketId) ?? (value === undefined ? new Map() : decodeCounts(value))
+    const unflushed = this.#unflushed.get(bucketId)
     for (const [name, states] of theirs) {
-      const [written = [], unwritten = []] = [known.get(name), fresh?.get(name)]
+      const [written = [], unwritten = []] = [known.get(name), unflushed?.get(name)]
       // Subtract the unflushed counts. The other replica has included those runs, and the next flush adds them here.
       const rest = (state: number): number => (states[state] ?? 0) - (unwritten[state] ?? 0)
       known.set(
@@ -91,12 +91,12 @@ export class RunCounts {
         COUNTED.map((_, state) => Math.max(written[state] ?? 0, rest(state))),
       )
     }
-    this.#known.set(number, known)
-    return { type: 'put', key: keyOf(number), value: encodeCounts(known) }
+    this.#cache.set(bucketId, known)
+    return { type: 'put', key: keyOf(bucketId), value: encodeCounts(known) }
   }
 
   /** Yields the counts from hour `from` (inclusive) to hour `to` (exclusive), in no particular order. */
-  async *between(from: number, to: number): AsyncGenerator<Place & { readonly counts: HourCounts }> {
+  async *between(from: number, to: number): AsyncGenerator<HourBucket & { readonly counts: HourCounts }> {
     const seen = new Set<number>()
     const cursor = this.#store.cursor(countsBetween(from, to))
     try {
@@ -104,35 +104,38 @@ export class RunCounts {
         const page = await cursor.next(500)
         if (page.length === 0) break
         for (const [key, value] of page) {
-          const place = countsPlace(key)
-          const number = numberOf(place.hour, place.range)
-          seen.add(number)
-          yield { ...place, counts: this.#withFresh(number, this.#known.get(number) ?? decodeCounts(value)) }
+          const place = decodeCountsKey(key)
+          const bucketId = bucketIdOf(place.hour, place.range)
+          seen.add(bucketId)
+          yield {
+            ...place,
+            counts: this.#withUnflushed(bucketId, this.#cache.get(bucketId) ?? decodeCounts(value)),
+          }
         }
       }
     } finally {
       await cursor.close()
     }
-    for (const number of [...this.#fresh.keys()]) {
-      const hour = Math.floor(number / RANGES)
-      if (hour >= from && hour < to && !seen.has(number))
-        yield { hour, range: number % RANGES, counts: this.#withFresh(number, new Map()) }
+    for (const bucketId of [...this.#unflushed.keys()]) {
+      const hour = Math.floor(bucketId / RANGES)
+      if (hour >= from && hour < to && !seen.has(bucketId))
+        yield { hour, range: bucketId % RANGES, counts: this.#withUnflushed(bucketId, new Map()) }
     }
   }
 
   /** Discards the hours that ended before `at`, and returns the key range that the caller must delete. */
-  forget(at: number): KeyRange {
+  expireBefore(at: number): KeyRange {
     const first = hourOf(at)
-    for (const counts of [this.#fresh, this.#known])
-      for (const number of counts.keys()) if (Math.floor(number / RANGES) < first) counts.delete(number)
+    for (const counts of [this.#unflushed, this.#cache])
+      for (const bucketId of counts.keys()) if (Math.floor(bucketId / RANGES) < first) counts.delete(bucketId)
     return countsBetween(0, first)
   }
 
-  #withFresh(number: number, written: HourCounts): HourCounts {
-    const fresh = this.#fresh.get(number)
-    if (fresh === undefined) return written
+  #withUnflushed(bucketId: number, written: HourCounts): HourCounts {
+    const unflushed = this.#unflushed.get(bucketId)
+    if (unflushed === undefined) return written
     const both: HourCounts = new Map([...written].map(([name, states]) => [name, [...states]]))
-    for (const [name, states] of fresh)
+    for (const [name, states] of unflushed)
       for (const [state, count] of states.entries()) addTo(both, name, state, count)
     return both
   }
@@ -140,12 +143,12 @@ export class RunCounts {
 
 const RANGES = 65_536
 
-function numberOf(hour: number, range: number): number {
+function bucketIdOf(hour: number, range: number): number {
   return hour * RANGES + range
 }
 
-function keyOf(number: number): Uint8Array {
-  return countsKey(Math.floor(number / RANGES), number % RANGES)
+function keyOf(bucketId: number): Uint8Array {
+  return countsKey(Math.floor(bucketId / RANGES), bucketId % RANGES)
 }
 
 function addTo(counts: HourCounts, name: string, state: number, count: number): void {
@@ -158,11 +161,11 @@ function addTo(counts: HourCounts, name: string, state: number, count: number): 
 }
 
 function encodeCounts(counts: HourCounts): Uint8Array {
-  return sealJson(Object.fromEntries(counts))
+  return toChecksummedJson(Object.fromEntries(counts))
 }
 
 function decodeCounts(value: Uint8Array): HourCounts {
-  return openJson(value, 'a run history counter', read => countsFrom(read))
+  return parseChecksummedJson(value, 'a run history counter', read => countsFrom(read))
 }
 
 /** Validates decoded counts. Throws if they are malformed. */

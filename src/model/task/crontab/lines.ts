@@ -10,7 +10,7 @@ import { CRON_MACROS, PATTERN_LENGTH_MAX, withShortNames } from '../schedule/cro
 export const MACROS: ReadonlyMap<string, string> = new Map([...CRON_MACROS, ['@every_minute', '* * * * *']])
 
 /** Splits a file into at most `max` lines and strips the byte order mark. CR ends a line only in a file without LF. */
-export function linesOf(file: string, max: number): string[] {
+export function splitLines(file: string, max: number): string[] {
   const text = file.includes('\n') ? file : file.replaceAll('\r', '\n')
   const lines: string[] = []
   for (let at = text.startsWith('\ufeff') ? 1 : 0; at < text.length && lines.length < max; ) {
@@ -23,19 +23,19 @@ export function linesOf(file: string, max: number): string[] {
 }
 
 export function isBlankOrComment(line: string): boolean {
-  const text = afterBlanks(line)
+  const text = trimLeadingBlanks(line)
   return text.trim() === '' || text.startsWith('#')
 }
 
 /** Removes leading spaces and tabs, which are the only word separators in a crontab. */
-export function afterBlanks(line: string): string {
+export function trimLeadingBlanks(line: string): string {
   let at = 0
   while (isBlank(line.charCodeAt(at))) at++
   return line.slice(at)
 }
 
 /** Splits off up to `count` words, and returns them with the rest of the line. */
-export function words(line: string, count: number): { taken: string[]; rest: string } {
+export function splitWords(line: string, count: number): { taken: string[]; rest: string } {
   const taken: string[] = []
   let at = 0
   while (isBlank(line.charCodeAt(at))) at++
@@ -56,14 +56,14 @@ function isBlank(code: number): boolean {
 const VARIABLE = /^[ \t]*(?:"([^"=]*)"|'([^'=]*)'|([^\s"'=][^\s=]*))[ \t]*=/
 
 /** Parses a variable assignment. Returns an error message if it is malformed, or undefined for any other line. */
-export function variableOf(line: string): { name: string; value: string } | string | undefined {
+export function parseVariable(line: string): { name: string; value: string } | string | undefined {
   const match = VARIABLE.exec(line)
   if (match === null) return undefined
   const name = match[1] ?? match[2] ?? match[3] ?? ''
   if (name.length > 255 || !/^[A-Za-z_][\w.-]*$/.test(name)) {
     return "sets a variable with an invalid name. Use only letters, digits and '_.-'"
   }
-  const text = afterBlanks(line.slice(match[0].length))
+  const text = trimLeadingBlanks(line.slice(match[0].length))
   const quote = text[0]
   if (quote !== '"' && quote !== "'") return { name, value: text.trimEnd() }
   const end = text.indexOf(quote, 1)
@@ -81,7 +81,7 @@ export interface CronCommand {
 }
 
 /** Splits the text after the time fields and user name into flags, command and standard input. */
-export function commandParts(rest: string): CronCommand {
+export function splitCommand(rest: string): CronCommand {
   const flags = /^(?:-[nqs]{1,3}[ \t]+){1,3}/.exec(rest)?.[0] ?? ''
   const text = rest.slice(flags.length)
   let command = ''
@@ -89,7 +89,7 @@ export function commandParts(rest: string): CronCommand {
   for (let at = 0; at < text.length; at++) {
     const char = text[at]
     if (char === '%') {
-      return { command: command + text.slice(start, at), stdin: inputOf(text.slice(at + 1)), flags }
+      return { command: command + text.slice(start, at), stdin: parseStdin(text.slice(at + 1)), flags }
     }
     if (char !== '\\') continue
     if (text[at + 1] === '%') {
@@ -102,13 +102,13 @@ export function commandParts(rest: string): CronCommand {
 }
 
 /** Converts each `%` in the standard input to a newline, unless a backslash directly precedes it, as cron does. */
-function inputOf(text: string): string {
+function parseStdin(text: string): string {
   const input = text.replace(/\\?%/g, found => (found === '%' ? '\n' : '%'))
   return input === '' || input.endsWith('\n') ? input : `${input}\n`
 }
 
 /** Removes trailing blanks, which sh ignores. A blank that is escaped with a backslash is preserved. */
-export function withoutEnd(command: string): string {
+export function trimTrailingBlanks(command: string): string {
   let end = command.length
   while (isBlank(command.charCodeAt(end - 1))) end--
   let slashes = 0
@@ -123,18 +123,18 @@ interface FieldRange {
   readonly names: string
   readonly units: string
   /** The period after which the field wraps around, such as 'hour' for the minute field. */
-  readonly round: string
+  readonly period: string
 }
 
 const RANGES: readonly FieldRange[] = [
-  { low: 0, high: 59, names: '', units: 'minutes', round: 'hour' },
-  { low: 0, high: 23, names: '', units: 'hours', round: 'day' },
-  { low: 1, high: 31, names: '', units: 'days', round: 'month' },
-  { low: 1, high: 12, names: 'janfebmaraprmayjunjulaugsepoctnovdec', units: 'months', round: 'year' },
-  { low: 0, high: 6, names: 'sunmontuewedthufrisat', units: 'days', round: 'week' },
+  { low: 0, high: 59, names: '', units: 'minutes', period: 'hour' },
+  { low: 0, high: 23, names: '', units: 'hours', period: 'day' },
+  { low: 1, high: 31, names: '', units: 'days', period: 'month' },
+  { low: 1, high: 12, names: 'janfebmaraprmayjunjulaugsepoctnovdec', units: 'months', period: 'year' },
+  { low: 0, high: 6, names: 'sunmontuewedthufrisat', units: 'days', period: 'week' },
 ]
 
-export interface FoundPattern {
+export interface NormalizedPattern {
   readonly pattern: string
   /** Warnings about parts of the pattern that do not behave as a user might expect. */
   readonly remarks: readonly string[]
@@ -145,20 +145,20 @@ export interface FoundPattern {
  * short names and no leading zeros, and has a fixed value for each random range `a~b`. A step that is wider than its
  * field is clamped, because cron accepts such a step and matches only the first value.
  */
-export function patternOf(
+export function normalizePattern(
   fields: readonly string[],
   seed: string,
-): FoundPattern | { readonly refused: string } {
+): NormalizedPattern | { readonly refused: string } {
   const remarks: string[] = []
-  const done = picksOf(fields, seed)
+  const done = resolveRandomRanges(fields, seed)
   if (!Array.isArray(done)) return done
   const narrow = done.map((field, i) => {
-    const { low, high, units, round } = RANGES[i] as FieldRange
+    const { low, high, units, period } = RANGES[i] as FieldRange
     return field.replace(/\/(\d+)(?=,|$)/g, (step, digits: string) => {
       const size = high - low + 1
       if (Number(digits) <= size) return step
       remarks.push(
-        `has a step of ${digits.slice(0, 20)} ${units}. As in cron, steps restart every ${round}, so only the first value matches. Use 'every' for a longer interval`,
+        `has a step of ${digits.slice(0, 20)} ${units}. As in cron, steps restart every ${period}, so only the first value matches. Use 'every' for a longer interval`,
       )
       return `/${size}`
     })
@@ -166,7 +166,10 @@ export function patternOf(
   return { pattern: withShortNames(narrow.join(' ')), remarks }
 }
 
-function picksOf(fields: readonly string[], seed: string): string[] | { readonly refused: string } {
+function resolveRandomRanges(
+  fields: readonly string[],
+  seed: string,
+): string[] | { readonly refused: string } {
   const done: string[] = []
   for (const [i, field] of fields.entries()) {
     const text = field.toLowerCase().replace(/(?<!\d)0+(?=\d)/g, '')
@@ -177,7 +180,9 @@ function picksOf(fields: readonly string[], seed: string): string[] | { readonly
     }
     const items = text
       .split(',')
-      .map((item, j) => (item.includes('~') ? picked(item, RANGES[i], hash32(seed, i * 1024 + j)) : item))
+      .map((item, j) =>
+        item.includes('~') ? resolveRandomRange(item, RANGES[i], hash32(seed, i * 1024 + j)) : item,
+      )
     if (items.includes(undefined)) {
       return {
         refused: `has the invalid random range '${field.slice(0, 40)}'. Use a~b or a~b/step, where a is not greater than b`,
@@ -189,11 +194,11 @@ function picksOf(fields: readonly string[], seed: string): string[] | { readonly
 }
 
 /** Picks a value from the random range `a~b`. For `a~b/step`, picks the starting offset. Both bounds are optional. */
-function picked(item: string, range: FieldRange | undefined, hash: number): string | undefined {
+function resolveRandomRange(item: string, range: FieldRange | undefined, hash: number): string | undefined {
   const parts = /^([a-z]{3}|\d{1,2})?~([a-z]{3}|\d{1,2})?(?:\/(\d{1,3}))?$/.exec(item)
   if (parts === null || range === undefined) return undefined
-  const low = numberOf(parts[1], range, range.low)
-  const high = numberOf(parts[2], range, range.high)
+  const low = parseFieldValue(parts[1], range, range.low)
+  const high = parseFieldValue(parts[2], range, range.high)
   if (low === undefined || high === undefined || low > high) return undefined
   if (parts[3] === undefined) return String(low + (hash % (high - low + 1)))
   const step = Number(parts[3])
@@ -201,7 +206,7 @@ function picked(item: string, range: FieldRange | undefined, hash: number): stri
   return `${low + (hash % Math.min(step, high - low + 1))}-${high}/${step}`
 }
 
-function numberOf(text: string | undefined, range: FieldRange, absent: number): number | undefined {
+function parseFieldValue(text: string | undefined, range: FieldRange, absent: number): number | undefined {
   if (text === undefined) return absent
   const at = range.names.indexOf(text)
   const value = /^\d/.test(text) ? Number(text) : at >= 0 && at % 3 === 0 ? at / 3 + range.low : -1

@@ -19,27 +19,27 @@
  */
 
 import { isCarillonError } from '../../../errors.ts'
-import { wrongByte } from '../../../lib/text.ts'
+import { firstInvalidByte } from '../../../lib/text.ts'
 import { hashText } from '../derived-ids.ts'
-import { invalid, unknownName } from '../options/invalid-input.ts'
+import { invalid, unknownOptionError } from '../options/invalid-input.ts'
 import { parseCron } from '../schedule/cron.ts'
-import { asQuartzMeansIt } from '../schedule/foreign/cron-fields.ts'
-import { inCrontab } from '../schedule/foreign/translate.ts'
+import { quartzInterpretation } from '../schedule/foreign/cron-fields.ts'
+import { toCrontabFields } from '../schedule/foreign/translate.ts'
 import { checkZone } from '../schedule/zone.ts'
 import {
-  afterBlanks,
   type CronCommand,
-  commandParts,
-  type FoundPattern,
   isBlankOrComment,
-  linesOf,
   MACROS,
-  patternOf,
-  variableOf,
-  withoutEnd,
-  words,
+  type NormalizedPattern,
+  normalizePattern,
+  parseVariable,
+  splitCommand,
+  splitLines,
+  splitWords,
+  trimLeadingBlanks,
+  trimTrailingBlanks,
 } from './lines.ts'
-import { type CrontabForm, formOf, isTimeField, USER } from './user-column.ts'
+import { type CrontabForm, detectForm, isTimeField, USER_PATTERN } from './user-column.ts'
 
 /** Maximum line length in characters. Cron daemons accept about 1,000. */
 export const CRONTAB_LINE_LENGTH_MAX = 64 * 1024
@@ -49,7 +49,7 @@ export const CRONTAB_LINES_MAX = 100_000
 const VARIABLES_MAX = 100
 const ZONES_MAX = 200
 /** Maximum total list items in a file's distinct patterns. At about 20 µs each, parsing takes at most two seconds. */
-const ITEMS_MAX = 100_000
+const PATTERN_ITEMS_MAX = 100_000
 const SHOWN_LENGTH_MAX = 200
 const EVERY_SECONDS_MAX = 10 * 366 * 86_400
 const RANDOM_DELAY_MINUTES_MAX = 24 * 60
@@ -151,23 +151,27 @@ export interface CrontabOptions {
  */
 export function parseCrontab(text: string, options: CrontabOptions): Crontab {
   if (typeof text !== 'string') throw invalid('text', text, 'the text of a crontab')
-  const asked = options?.form
-  if (asked !== 'auto' && asked !== 'user' && asked !== 'system')
-    throw invalid('form', asked, "'auto', 'user' (a command after the time) or 'system' (a user before it)")
-  const wrong = Object.keys(options).find(name => name !== 'form' && name !== 'tz')
-  if (wrong !== undefined) throw unknownName(wrong, wrong, ['form', 'tz'])
+  const requestedForm = options?.form
+  if (requestedForm !== 'auto' && requestedForm !== 'user' && requestedForm !== 'system')
+    throw invalid(
+      'form',
+      requestedForm,
+      "'auto', 'user' (a command after the time) or 'system' (a user before it)",
+    )
+  const unknownOption = Object.keys(options).find(name => name !== 'form' && name !== 'tz')
+  if (unknownOption !== undefined) throw unknownOptionError(unknownOption, unknownOption, ['form', 'tz'])
   const tz = options.tz ?? 'UTC'
   checkZone(tz)
-  const lines = linesOf(text, CRONTAB_LINES_MAX + 1)
+  const lines = splitLines(text, CRONTAB_LINES_MAX + 1)
   const rest = lines.splice(CRONTAB_LINES_MAX)
-  const { form, doubt } = asked === 'auto' ? formOf(lines) : { form: asked }
+  const { form, doubt } = requestedForm === 'auto' ? detectForm(lines) : { form: requestedForm }
   const reader = new CrontabReader(form, tz)
-  if (doubt !== undefined) reader.doubt(doubt.at + 1, lines[doubt.at] ?? '', doubt.word)
+  if (doubt !== undefined) reader.warnFormatGuessed(doubt.at + 1, lines[doubt.at] ?? '', doubt.word)
   lines.forEach((line, i) => {
     reader.read(i + 1, line)
   })
   if (rest[0] !== undefined) {
-    reader.refuse(
+    reader.reject(
       CRONTAB_LINES_MAX + 1,
       rest[0],
       `exceeds the limit of ${CRONTAB_LINES_MAX} lines. This line and all later lines are ignored`,
@@ -178,7 +182,7 @@ export function parseCrontab(text: string, options: CrontabOptions): Crontab {
 }
 
 /** Rejects the current line, with the reason as its message. This error never leaves this file. */
-class RefusedLine extends Error {}
+class RejectedLine extends Error {}
 
 class CrontabReader {
   readonly #form: CrontabForm
@@ -193,7 +197,7 @@ class CrontabReader {
   #jitterMs = 0
   readonly #env = new Map<string, string>()
   /** A frozen copy of `#env` that entries share until a variable changes. */
-  #envView: Readonly<Record<string, string>> = Object.freeze({})
+  #envSnapshot: Readonly<Record<string, string>> = Object.freeze({})
   readonly #seenIds = new Map<string, number>()
   /** Cached validation results per pattern (and per zone below): the error message, or undefined if valid. */
   readonly #patterns = new Map<string, string | undefined>()
@@ -209,37 +213,37 @@ class CrontabReader {
   read(line: number, text: string): void {
     try {
       if (text.length > CRONTAB_LINE_LENGTH_MAX) {
-        throw new RefusedLine(`has ${text.length} characters, but the maximum is ${CRONTAB_LINE_LENGTH_MAX}`)
+        throw new RejectedLine(`has ${text.length} characters, but the maximum is ${CRONTAB_LINE_LENGTH_MAX}`)
       }
       if (isBlankOrComment(text)) return
-      if (text.includes('\0')) throw new RefusedLine('has a NUL character')
-      const byte = wrongByte(text)
+      if (text.includes('\0')) throw new RejectedLine('has a NUL character')
+      const byte = firstInvalidByte(text)
       if (byte !== undefined)
-        throw new RefusedLine(`is not valid UTF-8 (byte ${byte}). Save the file as UTF-8`)
-      const variable = variableOf(text)
-      if (typeof variable === 'string') throw new RefusedLine(variable)
+        throw new RejectedLine(`is not valid UTF-8 (byte ${byte}). Save the file as UTF-8`)
+      const variable = parseVariable(text)
+      if (typeof variable === 'string') throw new RejectedLine(variable)
       const isZoned = variable?.name === 'TZ' || variable?.name === 'CRON_TZ'
-      if (isZoned && words(variable.value, 6).taken.length === 6)
-        throw new RefusedLine(
+      if (isZoned && splitWords(variable.value, 6).taken.length === 6)
+        throw new RejectedLine(
           'has a time zone before its schedule. Put CRON_TZ on a separate line above the entry',
         )
-      if (variable === undefined) this.#job(line, text)
-      else this.#variable(line, text, variable.name, variable.value)
+      if (variable === undefined) this.#readJob(line, text)
+      else this.#setVariable(line, text, variable.name, variable.value)
     } catch (error) {
-      if (!(error instanceof RefusedLine)) throw error
-      this.refuse(line, text, error.message)
+      if (!(error instanceof RejectedLine)) throw error
+      this.reject(line, text, error.message)
     }
   }
 
-  refuse(line: number, text: string, reason: string): void {
+  reject(line: number, text: string, reason: string): void {
     this.refused.push({ line, text: text.slice(0, SHOWN_LENGTH_MAX), reason })
   }
 
   /** Warns that the crontab format was guessed from this ambiguous line. */
-  doubt(line: number, text: string, word: string): void {
+  warnFormatGuessed(line: number, text: string, word: string): void {
     const [taken, other, form] =
       this.#form === 'user' ? ['a command', 'a user name', 'system'] : ['a user name', 'a command', 'user']
-    const reason = `starts with '${shown(word)}', which is read as ${taken}. If it is ${other}, set form: '${form}' (--form ${form})`
+    const reason = `starts with '${truncate(word)}', which is read as ${taken}. If it is ${other}, set form: '${form}' (--form ${form})`
     this.#warn(line, text, reason)
   }
 
@@ -247,9 +251,9 @@ class CrontabReader {
     this.warnings.push({ line, text: text.slice(0, SHOWN_LENGTH_MAX), reason })
   }
 
-  #variable(line: number, text: string, name: string, value: string): void {
+  #setVariable(line: number, text: string, name: string, value: string): void {
     if (!this.#env.has(name) && this.#env.size >= VARIABLES_MAX) {
-      throw new RefusedLine(`exceeds the limit of ${VARIABLES_MAX} variables`)
+      throw new RejectedLine(`exceeds the limit of ${VARIABLES_MAX} variables`)
     }
     if (name === 'CRON_TZ') this.#setZone(line, value)
     if (name === 'RANDOM_DELAY') this.#setDelay(line, text, value)
@@ -276,7 +280,7 @@ class CrontabReader {
       return
     }
     this.#env.set(name, value)
-    this.#envView = Object.freeze(Object.fromEntries(this.#env))
+    this.#envSnapshot = Object.freeze(Object.fromEntries(this.#env))
   }
 
   #setZone(line: number, value: string): void {
@@ -285,7 +289,7 @@ class CrontabReader {
     if (!this.#zones.has(tz) && this.#zones.size < ZONES_MAX)
       this.#zones.set(
         tz,
-        whyRefused(() => checkZone(tz)),
+        validationError(() => checkZone(tz)),
       )
     const known = this.#zones.has(tz)
     const why = known
@@ -293,7 +297,7 @@ class CrontabReader {
       : `CRON_TZ: at most ${ZONES_MAX} different zones are allowed in a file`
     this.#tz = why === undefined ? tz : undefined
     this.#badTzLine = line
-    if (why !== undefined) throw new RefusedLine(why)
+    if (why !== undefined) throw new RejectedLine(why)
   }
 
   #setDelay(line: number, text: string, value: string): void {
@@ -303,24 +307,24 @@ class CrontabReader {
     this.#jitterMs = isWhole ? Number(value) * 60_000 : 0
   }
 
-  #job(line: number, text: string): void {
+  #readJob(line: number, text: string): void {
     // Cronie's leading '-' keeps a run out of the syslog, which Carillon does not write.
-    const bare = afterBlanks(text).replace(/^-/, '')
+    const bare = trimLeadingBlanks(text).replace(/^-/, '')
     const { fields, rest: command } = timeFields(bare)
     this.#checkTime(fields, command)
-    const { user, rest } = this.#user(command)
-    const parts = commandParts(rest)
+    const { user, rest } = this.#readUser(command)
+    const parts = splitCommand(rest)
     this.#checkCommand(line, text, parts)
-    const schedule = this.#schedule(fields, line, text, withoutEnd(bare))
+    const schedule = this.#readSchedule(fields, line, text, trimTrailingBlanks(bare))
     this.entries.push({
       line,
       text,
-      id: this.#id([...fields, user ?? '', rest].join('\0')),
+      id: this.#deriveId([...fields, user ?? '', rest].join('\0')),
       schedule,
       command: parts.command,
       ...(parts.stdin === undefined ? {} : { stdin: parts.stdin }),
       ...(user === undefined ? {} : { user }),
-      env: this.#envView,
+      env: this.#envSnapshot,
       shell: this.#env.get('SHELL') || '/bin/sh',
       overlap: parts.flags.includes('s') || schedule.kind === 'every' ? 'skip' : 'allow',
       jitterMs: this.#jitterMs,
@@ -329,29 +333,29 @@ class CrontabReader {
 
   /** Rejects a line with more than five time fields, which was probably written for another scheduler. */
   #checkTime(fields: readonly string[], command: string): void {
-    const [first = '', second = ''] = words(command, 2).taken
+    const [first = '', second = ''] = splitWords(command, 2).taken
     if (!isTimeField(first)) return
     const more = isTimeField(second) ? [first, second] : [first]
-    throw new RefusedLine(
-      `has '${shown(first)}' after the five time fields, but a crontab has no field for seconds, years or a delay${insteadOf([...fields, ...more])}`,
+    throw new RejectedLine(
+      `has '${truncate(first)}' after the five time fields, but a crontab has no field for seconds, years or a delay${translationHint([...fields, ...more])}`,
     )
   }
 
-  #user(text: string): { user?: string; rest: string } {
+  #readUser(text: string): { user?: string; rest: string } {
     const {
       taken: [first = ''],
       rest,
-    } = words(text, 1)
-    if (first === '') throw new RefusedLine('has no command after the time')
+    } = splitWords(text, 1)
+    if (first === '') throw new RejectedLine('has no command after the time')
     if (this.#form === 'user') return { rest: text }
-    if (!USER.test(first))
-      throw new RefusedLine(`has '${shown(first)}' where a system crontab needs a user name`)
-    if (rest === '') throw new RefusedLine(`has no command after the user '${first}'`)
+    if (!USER_PATTERN.test(first))
+      throw new RejectedLine(`has '${truncate(first)}' where a system crontab needs a user name`)
+    if (rest === '') throw new RejectedLine(`has no command after the user '${first}'`)
     return { user: first, rest }
   }
 
   #checkCommand(line: number, text: string, { command, flags }: CronCommand): void {
-    if (command.trim() === '') throw new RefusedLine('has no command')
+    if (command.trim() === '') throw new RejectedLine('has no command')
     if (/[nq]/.test(flags))
       this.#warn(
         line,
@@ -367,24 +371,24 @@ class CrontabReader {
     }
   }
 
-  #schedule(fields: readonly string[], line: number, text: string, seed: string): CrontabSchedule {
+  #readSchedule(fields: readonly string[], line: number, text: string, seed: string): CrontabSchedule {
     const [first = ''] = fields
     const macro = first.toLowerCase()
     if (macro === '@reboot') return { kind: 'reboot' }
     const seconds = macro === '@every_second' ? '1' : /^@(\d+)$/.exec(macro)?.[1]
     if (seconds !== undefined) return everySeconds(seconds)
-    const found = macro.startsWith('@') ? macroOf(macro) : patternOf(fields, seed)
+    const found = macro.startsWith('@') ? macroOf(macro) : normalizePattern(fields, seed)
     if (found === undefined) {
-      const interval = macro === '@every' ? words(text, 2).taken : []
-      throw new RefusedLine(
-        `has the unknown time '${shown(first)}': use @reboot, @60 (seconds) or one of ${[...MACROS.keys()].join(' ')}${insteadOf(interval)}`,
+      const interval = macro === '@every' ? splitWords(text, 2).taken : []
+      throw new RejectedLine(
+        `has the unknown time '${truncate(first)}': use @reboot, @60 (seconds) or one of ${[...MACROS.keys()].join(' ')}${translationHint(interval)}`,
       )
     }
-    if ('refused' in found) throw new RefusedLine(found.refused)
+    if ('refused' in found) throw new RejectedLine(found.refused)
     const { pattern, remarks } = found
     this.#checkPattern(pattern, fields)
     if (this.#tz === undefined)
-      throw new RefusedLine(`has no time zone, because CRON_TZ on line ${this.#badTzLine} is invalid`)
+      throw new RejectedLine(`has no time zone, because CRON_TZ on line ${this.#badTzLine} is invalid`)
     for (const remark of remarks) this.#warn(line, text, remark)
     return { kind: 'cron', pattern, tz: this.#tz }
   }
@@ -393,22 +397,22 @@ class CrontabReader {
     if (!this.#patterns.has(pattern)) {
       // The cost per pattern is capped, because an oversized pattern is rejected without being parsed.
       this.#items += Math.min(pattern.split(',').length + 4, 256)
-      if (this.#items > ITEMS_MAX)
-        throw new RefusedLine('exceeds the limit on distinct cron patterns in one file. Split the file')
+      if (this.#items > PATTERN_ITEMS_MAX)
+        throw new RejectedLine('exceeds the limit on distinct cron patterns in one file. Split the file')
       this.#patterns.set(
         pattern,
-        whyRefused(() => parseCron(pattern)),
+        validationError(() => parseCron(pattern)),
       )
     }
     const why = this.#patterns.get(pattern)
     if (why !== undefined)
-      throw new RefusedLine(
-        why.includes(', so write ') ? why : `${why.replace(/\.$/, '')}${insteadOf(fields)}`,
+      throw new RejectedLine(
+        why.includes(', so write ') ? why : `${why.replace(/\.$/, '')}${translationHint(fields)}`,
       )
   }
 
   /** Derives the task id. Identical lines are separate tasks, so the second line gets the suffix `-2`. */
-  #id(text: string): string {
+  #deriveId(text: string): string {
     const id = `cron-${hashText(text).slice(0, 20)}`
     const count = (this.#seenIds.get(id) ?? 0) + 1
     this.#seenIds.set(id, count)
@@ -417,27 +421,27 @@ class CrontabReader {
 }
 
 /** Returns an error message suffix that translates another scheduler's syntax to crontab syntax, or ''. */
-function insteadOf(fields: readonly string[]): string {
+function translationHint(fields: readonly string[]): string {
   const text = fields.join(' ')
-  const ours = inCrontab(text)
-  if (ours === undefined) return ''
-  const ofQuartz = asQuartzMeansIt(text)
-  return `; write ${ours}${ofQuartz === undefined ? '' : `, or ${ofQuartz} if this is a Quartz pattern, where Sunday is 1`}`
+  const translated = toCrontabFields(text)
+  if (translated === undefined) return ''
+  const ofQuartz = quartzInterpretation(text)
+  return `; write ${translated}${ofQuartz === undefined ? '' : `, or ${ofQuartz} if this is a Quartz pattern, where Sunday is 1`}`
 }
 
-function macroOf(macro: string): FoundPattern | undefined {
+function macroOf(macro: string): NormalizedPattern | undefined {
   const pattern = MACROS.get(macro)
   return pattern === undefined ? undefined : { pattern, remarks: [] }
 }
 
 /** Splits off the time fields. A macro such as `@daily` is one field, and any other schedule has five. */
 function timeFields(text: string): { fields: readonly string[]; rest: string } {
-  const { taken, rest } = words(text, text.startsWith('@') ? 1 : 5)
+  const { taken, rest } = splitWords(text, text.startsWith('@') ? 1 : 5)
   if (!text.startsWith('@') && taken.length < 5) {
-    throw new RefusedLine(`has ${taken.length} of the 5 time fields, and no command`)
+    throw new RejectedLine(`has ${taken.length} of the 5 time fields, and no command`)
   }
   if (taken.some(field => /[^\x20-\x7e]/.test(field))) {
-    throw new RefusedLine('has an invalid character in its time fields, such as a pasted no-break space')
+    throw new RejectedLine('has an invalid character in its time fields, such as a pasted no-break space')
   }
   return { fields: taken, rest }
 }
@@ -445,15 +449,15 @@ function timeFields(text: string): { fields: readonly string[]; rest: string } {
 function everySeconds(digits: string): CrontabSchedule {
   const seconds = Number(digits)
   if (seconds < 1 || seconds > EVERY_SECONDS_MAX) {
-    throw new RefusedLine(
-      `has the interval @${shown(digits)}, which must be 1 to ${EVERY_SECONDS_MAX} seconds`,
+    throw new RejectedLine(
+      `has the interval @${truncate(digits)}, which must be 1 to ${EVERY_SECONDS_MAX} seconds`,
     )
   }
   return { kind: 'every', everyMs: seconds * 1000, from: 'completion' }
 }
 
 /** Runs `check` and returns the message of its INVALID error, or undefined if the check passes. */
-function whyRefused(check: () => unknown): string | undefined {
+function validationError(check: () => unknown): string | undefined {
   try {
     check()
     return undefined
@@ -463,6 +467,6 @@ function whyRefused(check: () => unknown): string | undefined {
   }
 }
 
-function shown(text: string): string {
+function truncate(text: string): string {
   return text.length > 40 ? `${text.slice(0, 40)}...` : text
 }

@@ -8,19 +8,19 @@
  * command or none at all.
  */
 
-import { afterBlanks, variableOf, words } from './lines.ts'
+import { parseVariable, splitWords, trimLeadingBlanks } from './lines.ts'
 
 /** The crontab format. A `system` crontab has a user name before each command, and a `user` crontab does not. */
 export type CrontabForm = 'user' | 'system'
 
-interface FoundForm {
+interface DetectedForm {
   readonly form: CrontabForm
   /** Set if the format is a guess. Holds the index of the first ambiguous line, and the ambiguous word. */
   readonly doubt?: { readonly at: number; readonly word: string }
 }
 
 /** Matches a user column, including Samba and SSSD names and FreeBSD's `user:group/class`. */
-export const USER = /^[\w.][\w.@\\+-]*\$?(?::[\w.-]+)?(?:\/[\w.-]+)?$/
+export const USER_PATTERN = /^[\w.][\w.@\\+-]*\$?(?::[\w.-]+)?(?:\/[\w.-]+)?$/
 /** Matches a word that looks like an extra time field and cannot be a command or user name. */
 const TIME_FIELD = /^[\d*?][\d*?,/~#L-]*$/
 /** Matches weekday names as they appear in the sixth field of Spring and Quartz patterns. */
@@ -31,7 +31,7 @@ export function isTimeField(word: string): boolean {
   return TIME_FIELD.test(word) || (WEEKDAYS.test(word) && (word.length > 3 || word === word.toUpperCase()))
 }
 
-const LINES_LOOKED_AT_MAX = 1000
+const SAMPLE_LINES_MAX = 1000
 const LINE_LENGTH_MAX = 1000
 const SYSTEM_HEADER = /(?:\*|dow|wday)[ \t]+(?:user(?:-?name)?|who)[ \t]+(?:command|cmd)\b/i
 
@@ -39,47 +39,47 @@ const SYSTEM_HEADER = /(?:\*|dow|wday)[ \t]+(?:user(?:-?name)?|who)[ \t]+(?:comm
  * Detects the crontab format. A tie favors the user format, which is the safer mistake. Misread as a command, `appuser
  * /opt/job` fails visibly. If `php` were misread as a user, `php /opt/job` would run a different program.
  */
-export function formOf(lines: readonly string[]): FoundForm {
-  const found: Record<Sign, number> = { account: 0, command: 0, 'account?': 0, 'command?': 0 }
-  let doubt: FoundForm['doubt']
+export function detectForm(lines: readonly string[]): DetectedForm {
+  const votes: Record<WordKind, number> = { account: 0, command: 0, 'account?': 0, 'command?': 0 }
+  let doubt: DetectedForm['doubt']
   let hasHeader = false
-  for (const [at, line] of lines.slice(0, LINES_LOOKED_AT_MAX).entries()) {
-    const text = afterBlanks(line.slice(0, LINE_LENGTH_MAX))
+  for (const [at, line] of lines.slice(0, SAMPLE_LINES_MAX).entries()) {
+    const text = trimLeadingBlanks(line.slice(0, LINE_LENGTH_MAX))
     if (text.startsWith('#')) hasHeader ||= SYSTEM_HEADER.test(text)
-    if (text === '' || text.startsWith('#') || variableOf(text) !== undefined) continue
-    const { taken } = words(text, text.startsWith('@') ? 3 : 7)
+    if (text === '' || text.startsWith('#') || parseVariable(text) !== undefined) continue
+    const { taken } = splitWords(text, text.startsWith('@') ? 3 : 7)
     const [first, second] = taken.slice(text.startsWith('@') ? 1 : 5)
     if (first === undefined || isTimeField(first)) continue
-    const sign = signOf(first, second)
-    found[sign]++
-    doubt ??= sign.endsWith('?') ? { at, word: first } : undefined
+    const wordKind = classifyWord(first, second)
+    votes[wordKind]++
+    doubt ??= wordKind.endsWith('?') ? { at, word: first } : undefined
   }
-  if (found.account + found.command > 0) return { form: found.account > found.command ? 'system' : 'user' }
+  if (votes.account + votes.command > 0) return { form: votes.account > votes.command ? 'system' : 'user' }
   if (doubt === undefined) return { form: 'user' }
-  const lead = found['account?'] - found['command?']
+  const lead = votes['account?'] - votes['command?']
   return { form: lead > 0 || (lead === 0 && hasHeader) ? 'system' : 'user', doubt }
 }
 
 /** The classification of the first word after the time fields. A trailing `?` means that it is uncertain. */
-type Sign = 'account' | 'command' | 'account?' | 'command?'
+type WordKind = 'account' | 'command' | 'account?' | 'command?'
 
-function signOf(first: string, second: string | undefined): Sign {
-  const isAccount = NAME.test(first) && ACCOUNTS.has(first.replace(/:.*$/, ''))
+function classifyWord(first: string, second: string | undefined): WordKind {
+  const isAccount = ACCOUNT_NAME.test(first) && ACCOUNTS.has(first.replace(/:.*$/, ''))
   if (second === undefined) return isAccount ? 'account' : 'command'
   if (isAccount) return 'account'
-  if (!NAME.test(first) || SCRIPT.test(first)) return 'command'
+  if (!ACCOUNT_NAME.test(first) || SCRIPT.test(first)) return 'command'
   // An option, redirection or shell operator must follow a command. Only BSD's -n, -q and -s can precede one.
   if (/^(?:-(?![nqs]{1,3}$)|\d?[<>]|[|&;])/.test(second)) return 'command'
-  const isBegun = BEGINS_COMMAND.test(second) || COMMANDS.has(second)
-  if (COMMANDS.has(first)) return isBegun && ALSO_ACCOUNTS.has(first) ? 'account?' : 'command'
-  return isBegun || (second.startsWith('/') && !DATA.test(second)) ? 'account?' : 'command?'
+  const secondIsCommand = BEGINS_COMMAND.test(second) || COMMANDS.has(second)
+  if (COMMANDS.has(first)) return secondIsCommand && ALSO_ACCOUNTS.has(first) ? 'account?' : 'command'
+  return secondIsCommand || (second.startsWith('/') && !DATA_PATH.test(second)) ? 'account?' : 'command?'
 }
 
 /** Matches a name that useradd accepts, optionally with FreeBSD's group and class. Paths do not match. */
-const NAME = /^[A-Za-z_][\w.-]*\$?(?::[\w.-]+(?:\/[\w.-]+)?)?$/
+const ACCOUNT_NAME = /^[A-Za-z_][\w.-]*\$?(?::[\w.-]+(?:\/[\w.-]+)?)?$/
 const SCRIPT = /\.(?:sh|bash|py|pl|php|rb|js|mjs|ts|exe|cmd|bat)$/i
 /** Matches the path of a directory or data file, which is probably an argument and not a program. */
-const DATA = /\/$|\.(?:conf|cfg|ini|json|ya?ml|toml|xml|txt|log|csv|sql|gz|zip|tar|html?|md|env)$/i
+const DATA_PATH = /\/$|\.(?:conf|cfg|ini|json|ya?ml|toml|xml|txt|log|csv|sql|gz|zip|tar|html?|md|env)$/i
 const BEGINS_COMMAND = /^(?:[[({!.]|\/(?:\S+\/)?s?bin\/|[A-Za-z_]\w*=)/
 
 /** Common account names that are not also command names. */

@@ -8,9 +8,9 @@ import { DEFAULT_POLICY, type Policy } from '../policy.ts'
 import type { TaskView } from '../views.ts'
 import { isWhen } from '../when.ts'
 import {
-  exportedInstant,
-  type KeptOption,
-  type KeptOptions,
+  exportTimestamp,
+  type OptionMapping,
+  type OptionMappings,
   POLICY_OPTIONS,
   RECURRING_OPTIONS,
   type TaskOptions,
@@ -32,18 +32,19 @@ export function isExported(task: object): task is ExportedTask & { readonly id: 
     Record<keyof ExportedTask, unknown>
   >
   if (typeof id !== 'string' || typeof name !== 'string') return false
-  if (occurrences === undefined && paused === undefined && record === undefined) return isOutOfPlace(task, id)
+  if (occurrences === undefined && paused === undefined && record === undefined)
+    return hasLegacyInOrderId(task, id)
   const isCount = occurrences === undefined || (Number.isSafeInteger(occurrences) && Number(occurrences) >= 0)
   const isFlag = paused === undefined || typeof paused === 'boolean'
   return isCount && isFlag && (record === undefined || typeof record === 'string')
 }
 
 /** Version 0.1.0 gave `inOrder` tasks that were created over HTTP an id that validation now rejects. */
-function isOutOfPlace({ inOrder }: Partial<TaskOptions>, id: string): boolean {
+function hasLegacyInOrderId({ inOrder }: Partial<TaskOptions>, id: string): boolean {
   return inOrder === true && /^req-[0-9a-f]{40}$/.test(id)
 }
 
-export function exportedTask(task: TaskView): ExportedTask {
+export function toExportedTask(task: TaskView): ExportedTask {
   const { id, name, payload, schedule, tenant, occurrences, state, record } = task
   // Omit `inOrder` and `keyTtl` for a backfill task, because its record carries them.
   const { keyTtlMs, policy } =
@@ -68,7 +69,7 @@ export function exportedTask(task: TaskView): ExportedTask {
 function scheduleOptions(schedule: TaskView['schedule']): Partial<TaskOptions> {
   if (isWhen(schedule))
     return { when: { all: schedule.when.all }, ...(schedule.max !== undefined && { max: schedule.max }) }
-  if (schedule.kind === 'at') return { at: exportedInstant(schedule.at) }
+  if (schedule.kind === 'at') return { at: exportTimestamp(schedule.at) }
   if (schedule.kind === 'cron') {
     const { tz, dst } = schedule
     const pattern = schedule.isRrule ? { rrule: schedule.pattern } : { cron: schedule.pattern }
@@ -80,7 +81,7 @@ function scheduleOptions(schedule: TaskView['schedule']): Partial<TaskOptions> {
     every: everyMs,
     ...(from === 'phase' ? {} : { from }),
     ...(tz === undefined ? {} : { tz }),
-    ...(anchor === start ? {} : { anchor: exportedInstant(anchor) }),
+    ...(anchor === start ? {} : { anchor: exportTimestamp(anchor) }),
     ...optionsOf(RECURRING_OPTIONS, schedule),
   }
 }
@@ -99,15 +100,16 @@ function policyOptions(policy: Policy, schedule: TaskView['schedule']): Partial<
 
 /** Converts the stored fields that differ from their defaults back into options, using a table from options.ts. */
 function optionsOf<Stored>(
-  table: KeptOptions<Stored>,
+  table: OptionMappings<Stored>,
   stored: NoInfer<Stored>,
   defaults?: NoInfer<Stored>,
 ): Partial<TaskOptions> {
   const options: Record<string, unknown> = {}
-  for (const [field, entry] of Object.entries(table) as Array<[keyof Stored, KeptOption]>) {
-    const kept = stored[field]
-    if (kept === undefined || JSON.stringify(kept) === JSON.stringify(defaults?.[field])) continue
-    options[entry.option] = entry.export === undefined ? kept : entry.export(kept)
+  for (const [field, entry] of Object.entries(table) as Array<[keyof Stored, OptionMapping]>) {
+    const storedValue = stored[field]
+    if (storedValue === undefined || JSON.stringify(storedValue) === JSON.stringify(defaults?.[field]))
+      continue
+    options[entry.option] = entry.export === undefined ? storedValue : entry.export(storedValue)
   }
   return options
 }

@@ -5,12 +5,12 @@
  */
 
 import { NAME_PATTERN } from '../ids.ts'
-import { oursInWords } from '../schedule/foreign/translate.ts'
+import { foreignScheduleHint } from '../schedule/foreign/translate.ts'
 
 /** Returns the hint for an unknown task option such as 'retry.delay', or undefined if there is no hint. */
 export function optionHint(path: string, value: unknown): string | undefined {
   const name = path.toLowerCase().replace(/[_-]/g, '')
-  return Object.hasOwn(ANSWERS, name) ? ANSWERS[name]?.(value) : undefined
+  return Object.hasOwn(TASK_HINTS, name) ? TASK_HINTS[name]?.(value) : undefined
 }
 
 type Suggest = (value: unknown) => string
@@ -18,21 +18,21 @@ type Suggest = (value: unknown) => string
 const option =
   (name: string): Suggest =>
   value =>
-    isShown(value) ? `write ${name}: ${written(value)}` : `write ${name} instead`
-const instead =
+    isQuotable(value) ? `write ${name}: ${toLiteral(value)}` : `write ${name} instead`
+const fixedHint =
   (text: string): Suggest =>
   () =>
     text
 /** Suggests a duration option. A numeric value is interpreted in `unit`. */
-const length =
+const durationHint =
   (name: string, unit: string): Suggest =>
   value =>
     option(name)(typeof value === 'number' && unit !== 'ms' ? `${value}${unit}` : value)
-const inRetry =
+const retryFieldHint =
   (name: string, unit = 'ms'): Suggest =>
   value =>
-    isShown(value)
-      ? `write retry: { ${name}: ${written(typeof value === 'number' && unit !== 'ms' ? `${value}${unit}` : value)} }`
+    isQuotable(value)
+      ? `write retry: { ${name}: ${toLiteral(typeof value === 'number' && unit !== 'ms' ? `${value}${unit}` : value)} }`
       : `write retry: { ${name} }`
 const attempts: Suggest = value => option('retry')(value === 1 ? false : value)
 /** Converts a retry count, which excludes the first attempt, to a total number of attempts. */
@@ -40,9 +40,9 @@ const retries: Suggest = value =>
   typeof value === 'number' && value >= 0
     ? `write retry: ${value === 0 ? 'false' : value + 1}, which includes the first attempt`
     : 'write retry with the total number of attempts'
-const when: Suggest = value => {
-  const ours = oursInWords(value)
-  if (ours !== undefined) return ours
+const scheduleHint: Suggest = value => {
+  const translated = foreignScheduleHint(value)
+  if (translated !== undefined) return translated
   if (typeof value === 'string' && CRON.test(value)) return option('cron')(value)
   if (value instanceof Date) return option('at')(value)
   if (typeof value === 'string' || typeof value === 'number') return option('every')(value)
@@ -59,28 +59,32 @@ const handler: Suggest = value =>
     : option('name')(value)
 const idOrKey: Suggest = value =>
   typeof value === 'string' && !NAME_PATTERN.test(value) ? option('key')(value) : option('id')(value)
-const kept = instead('remove it, because finished tasks are deleted automatically after the retention period')
-const beside = instead('move its properties to the top level of the task options')
+const retentionHint = fixedHint(
+  'remove it, because finished tasks are deleted automatically after the retention period',
+)
+const flattenHint = fixedHint('move its properties to the top level of the task options')
 const concurrency: Suggest = value =>
-  `set it on the handler with handle(name, handler, { concurrency${isShown(value) ? `: ${written(value)}` : ''} }), or in createNode()`
+  `set it on the handler with handle(name, handler, { concurrency${isQuotable(value) ? `: ${toLiteral(value)}` : ''} }), or in createNode()`
 const whenTrue =
   (text: string): Suggest =>
   value =>
     value === false ? 'remove it' : text
 
 /** Translates an object option, such as BullMQ's `repeat`, property by property. */
-const parts =
+const propertyHints =
   (names: Readonly<Record<string, string>>, other: Suggest): Suggest =>
   value => {
     if (typeof value !== 'object' || value === null || value instanceof Date) return other(value)
-    const ours = Object.entries(value)
-      .filter(([name, part]) => Object.hasOwn(names, name) && isShown(part))
+    const translated = Object.entries(value)
+      .filter(([name, part]) => Object.hasOwn(names, name) && isQuotable(part))
       .map(([name, part]) =>
-        names[name] === 'cron' ? when(part).replace('write ', '') : `${names[name]}: ${written(part)}`,
+        names[name] === 'cron'
+          ? scheduleHint(part).replace('write ', '')
+          : `${names[name]}: ${toLiteral(part)}`,
       )
-    return ours.length === 0 ? other(undefined) : `write ${ours.join(', ')}`
+    return translated.length === 0 ? other(undefined) : `write ${translated.join(', ')}`
   }
-const repeat = parts(
+const repeat = propertyHints(
   {
     pattern: 'cron',
     cron: 'cron',
@@ -91,7 +95,9 @@ const repeat = parts(
     endDate: 'end',
   },
   value =>
-    isShown(value) ? when(value) : 'put the option `every` or `cron` at the top level of the task options',
+    isQuotable(value)
+      ? scheduleHint(value)
+      : 'put the option `every` or `cron` at the top level of the task options',
 )
 const backoff: Suggest = value => {
   if (typeof value === 'number') return `write retry: { kind: 'fixed', base: ${value} }`
@@ -100,168 +106,183 @@ const backoff: Suggest = value => {
     delay?: unknown
   }
   const kind = type === 'fixed' ? 'fixed' : 'exponential'
-  return `write retry: { kind: '${kind}'${isShown(delay) ? `, base: ${written(delay)}` : ''} }`
+  return `write retry: { kind: '${kind}'${isQuotable(delay) ? `, base: ${toLiteral(delay)}` : ''} }`
 }
 
-const ANSWERS: Readonly<Record<string, Suggest>> = {
-  ...all(['data', 'args', 'arguments', 'params', 'body', 'input'], option('payload')),
-  ...all(
+const TASK_HINTS: Readonly<Record<string, Suggest>> = {
+  ...sameHint(['data', 'args', 'arguments', 'params', 'body', 'input'], option('payload')),
+  ...sameHint(
     ['handler', 'job', 'jobname', 'task', 'taskname', 'type', 'identifier', 'queue', 'queuename'],
     handler,
   ),
-  ...all(['fn', 'func', 'function', 'callback', 'ontick', 'process', 'run'], handler),
-  ...all(['jobid', 'taskid'], idOrKey),
-  ...all(
+  ...sameHint(['fn', 'func', 'function', 'callback', 'ontick', 'process', 'run'], handler),
+  ...sameHint(['jobid', 'taskid'], idOrKey),
+  ...sameHint(
     ['singletonkey', 'uniquekey', 'idempotencykey', 'dedupekey', 'deduplicationid', 'jobkey'],
     option('key'),
   ),
-  deduplication: parts({ id: 'key', ttl: 'keyTtl' }, instead('write key')),
-  unique: instead('use the key option, which deduplicates tasks with the same name and key'),
-  singletonseconds: value => `write key, and ${length('keyTtl', 's')(value).slice('write '.length)}`,
-  singletonnextslot: instead(
+  deduplication: propertyHints({ id: 'key', ttl: 'keyTtl' }, fixedHint('write key')),
+  unique: fixedHint('use the key option, which deduplicates tasks with the same name and key'),
+  singletonseconds: value => `write key, and ${durationHint('keyTtl', 's')(value).slice('write '.length)}`,
+  singletonnextslot: fixedHint(
     'remove this option. Carillon drops a duplicate task instead of running it later',
   ),
   // One-off tasks.
-  delay: length('after', 'ms'),
-  delayms: length('after', 'ms'),
-  in: length('after', 'ms'),
-  wait: length('after', 'ms'),
-  countdown: length('after', 's'),
+  delay: durationHint('after', 'ms'),
+  delayms: durationHint('after', 'ms'),
+  in: durationHint('after', 'ms'),
+  wait: durationHint('after', 'ms'),
+  countdown: durationHint('after', 's'),
   startafter: startAfter,
-  ...all(
+  ...sameHint(
     ['runat', 'sendat', 'fireat', 'executeat', 'scheduledat', 'scheduledfor', 'nextrunat'],
     option('at'),
   ),
-  ...all(['date', 'datetime', 'time', 'eta'], option('at')),
+  ...sameHint(['date', 'datetime', 'time', 'eta'], option('at')),
   // Recurring tasks.
   repeat,
-  ...all(['dependson', 'dependencies', 'upstream', 'waitfor'], instead('write when: { all: [task ids] }')),
-  ...all(['interval', 'repeatinterval', 'repeatevery', 'schedule', 'rule', 'recurrence', 'oncalendar'], when),
-  ...all(
-    ['pattern', 'expression', 'cronexpression', 'cronpattern', 'crontime', 'crontab', 'scheduleexpression'],
-    value => (value === undefined ? option('cron')(value) : when(value)),
+  ...sameHint(
+    ['dependson', 'dependencies', 'upstream', 'waitfor'],
+    fixedHint('write when: { all: [task ids] }'),
   ),
-  ...all(['timezone', 'zone', 'utcoffset'], option('tz')),
-  ...all(['startdate', 'startat', 'starttime', 'notbefore'], option('start')),
-  ...all(['enddate', 'endat', 'endtime', 'stopat', 'until'], option('end')),
-  ...all(['limit', 'times', 'count', 'maxruns', 'maxexecutions', 'repeatlimit'], option('max')),
+  ...sameHint(
+    ['interval', 'repeatinterval', 'repeatevery', 'schedule', 'rule', 'recurrence', 'oncalendar'],
+    scheduleHint,
+  ),
+  ...sameHint(
+    ['pattern', 'expression', 'cronexpression', 'cronpattern', 'crontime', 'crontab', 'scheduleexpression'],
+    value => (value === undefined ? option('cron')(value) : scheduleHint(value)),
+  ),
+  ...sameHint(['timezone', 'zone', 'utcoffset'], option('tz')),
+  ...sameHint(['startdate', 'startat', 'starttime', 'notbefore'], option('start')),
+  ...sameHint(['enddate', 'endat', 'endtime', 'stopat', 'until'], option('end')),
+  ...sameHint(['limit', 'times', 'count', 'maxruns', 'maxexecutions', 'repeatlimit'], option('max')),
   maxrandomdelay: option('jitter'),
-  ...all(['nooverlap', 'protect', 'preventoverrun'], whenTrue("write overlap: 'skip'")),
+  ...sameHint(['nooverlap', 'protect', 'preventoverrun'], whenTrue("write overlap: 'skip'")),
   recovermissedexecutions: whenTrue("write misfire: 'all'"),
-  ...all(
+  ...sameHint(
     ['immediately', 'immediate', 'runoninit', 'runonstart', 'fireontick'],
     whenTrue("write first: 'now' to run the task when it is created, or call trigger(id) at every startup"),
   ),
-  skipimmediate: instead("remove it, because a recurring task runs immediately only with first: 'now'"),
-  ...all(
+  skipimmediate: fixedHint("remove it, because a recurring task runs immediately only with first: 'now'"),
+  ...sameHint(
     ['calendar', 'calendarname', 'holidays', 'exclude'],
-    instead('use the option `except` or `only`, with the name of a calendar'),
+    fixedHint('use the option `except` or `only`, with the name of a calendar'),
   ),
-  ...all(
+  ...sameHint(
     ['exdate', 'rdate', 'dtstart'],
-    instead("include it in the rule, as in rrule: 'FREQ=DAILY EXDATE:20301224'"),
+    fixedHint("include it in the rule, as in rrule: 'FREQ=DAILY EXDATE:20301224'"),
   ),
-  ...all(['paused', 'disabled'], whenTrue('call pause(id) to pause a task')),
-  ...all(['scheduled', 'enabled'], value =>
+  ...sameHint(['paused', 'disabled'], whenTrue('call pause(id) to pause a task')),
+  ...sameHint(['scheduled', 'enabled'], value =>
     value === false ? 'call pause(id) to pause a task' : 'remove it',
   ),
   // Failures and retries.
-  ...all(['attempts', 'maxattempts', 'tries', 'maxtries'], attempts),
-  ...all(['retries', 'retrylimit', 'maxretries', 'retrycount'], retries),
+  ...sameHint(['attempts', 'maxattempts', 'tries', 'maxtries'], attempts),
+  ...sameHint(['retries', 'retrylimit', 'maxretries', 'retrycount'], retries),
   backoff,
   retrybackoff: whenTrue("write retry: { kind: 'exponential' }"),
-  retrydelay: inRetry('base', 's'),
-  retrydelaymax: inRetry('maxDelay', 's'),
-  expireinseconds: length('timeout', 's'),
-  expireinminutes: length('timeout', 'm'),
-  expireinhours: length('timeout', 'h'),
-  ...all(['timeoutms', 'locklifetime', 'lockduration', 'timelimit', 'maxduration'], length('timeout', 'ms')),
-  'retry.attempts': value => `write max: ${written(value)}`,
-  'retry.limit': value => `write max: ${written(value)}`,
+  retrydelay: retryFieldHint('base', 's'),
+  retrydelaymax: retryFieldHint('maxDelay', 's'),
+  expireinseconds: durationHint('timeout', 's'),
+  expireinminutes: durationHint('timeout', 'm'),
+  expireinhours: durationHint('timeout', 'h'),
+  ...sameHint(
+    ['timeoutms', 'locklifetime', 'lockduration', 'timelimit', 'maxduration'],
+    durationHint('timeout', 'ms'),
+  ),
+  'retry.attempts': value => `write max: ${toLiteral(value)}`,
+  'retry.limit': value => `write max: ${toLiteral(value)}`,
   'retry.retries': value =>
     typeof value === 'number' ? `write max: ${value + 1}, which includes the first attempt` : 'write max',
-  'retry.delay': value => `write base: ${written(value)}`,
-  'retry.type': value => `write kind: ${written(value)}`,
-  'retry.backoff': value => `write kind: ${written(value)}`,
+  'retry.delay': value => `write base: ${toLiteral(value)}`,
+  'retry.type': value => `write kind: ${toLiteral(value)}`,
+  'retry.backoff': value => `write kind: ${toLiteral(value)}`,
   // Others.
-  ...all(['tag', 'label'], value => option('tags')([value])),
-  ...all(['labels', 'groups'], option('tags')),
-  group: parts({ id: 'tenant' }, option('tenant')),
-  ...all(['debouncems', 'debouncedelay'], length('debounce', 'ms')),
-  ...all(['throttlems', 'ratelimit'], length('throttle', 'ms')),
-  ...all(['groupid', 'groupkey', 'fairnesskey', 'customer', 'account'], option('tenant')),
-  ...all(['cmd', 'shell', 'script', 'exec'], option('command')),
-  ...all(['opts', 'options', 'joboptions', 'settings'], beside),
-  ...all(['concurrency', 'maxconcurrency', 'limiter', 'teamsize'], concurrency),
-  ...all(['removeoncomplete', 'removeonfail', 'keepuntil', 'deleteafterseconds'], kept),
-  ...all(['retentionseconds', 'retentionminutes', 'retentionhours', 'retentiondays', 'keeplogs'], kept),
-  ...all(['lifo', 'timestamp', 'stacktracelimit', 'sizelimit', 'heartbeatseconds'], instead('remove it')),
-  ...all(['logger', 'suppressmissedwarning', 'shouldsaveresult'], instead('remove it')),
-  deadletter: instead("remove it, and list permanently failed tasks with tasks({ state: 'dead' })"),
+  ...sameHint(['tag', 'label'], value => option('tags')([value])),
+  ...sameHint(['labels', 'groups'], option('tags')),
+  group: propertyHints({ id: 'tenant' }, option('tenant')),
+  ...sameHint(['debouncems', 'debouncedelay'], durationHint('debounce', 'ms')),
+  ...sameHint(['throttlems', 'ratelimit'], durationHint('throttle', 'ms')),
+  ...sameHint(['groupid', 'groupkey', 'fairnesskey', 'customer', 'account'], option('tenant')),
+  ...sameHint(['cmd', 'shell', 'script', 'exec'], option('command')),
+  ...sameHint(['opts', 'options', 'joboptions', 'settings'], flattenHint),
+  ...sameHint(['concurrency', 'maxconcurrency', 'limiter', 'teamsize'], concurrency),
+  ...sameHint(['removeoncomplete', 'removeonfail', 'keepuntil', 'deleteafterseconds'], retentionHint),
+  ...sameHint(
+    ['retentionseconds', 'retentionminutes', 'retentionhours', 'retentiondays', 'keeplogs'],
+    retentionHint,
+  ),
+  ...sameHint(
+    ['lifo', 'timestamp', 'stacktracelimit', 'sizelimit', 'heartbeatseconds'],
+    fixedHint('remove it'),
+  ),
+  ...sameHint(['logger', 'suppressmissedwarning', 'shouldsaveresult'], fixedHint('remove it')),
+  deadletter: fixedHint("remove it, and list permanently failed tasks with tasks({ state: 'dead' })"),
 }
 
 /** Like {@link nodeOptionHint}, but for a client, which has no data directory and does not listen. */
-export function clientOptionFor(path: string, value: unknown): string | undefined {
+export function clientOptionHint(path: string, value: unknown): string | undefined {
   if (/^(?:timeout|wait|timeoutms)$/i.test(path)) return 'write waitMs, in milliseconds'
-  const answer = nodeOptionFor(path, value)
-  return answer !== undefined && /dataDir|http|signals/.test(answer) ? undefined : answer
+  const hint = nodeOptionHint(path, value)
+  return hint !== undefined && /dataDir|http|signals/.test(hint) ? undefined : hint
 }
 
 /** The suggestion for an unknown option of a node; see {@link optionHint}. */
-export function nodeOptionFor(path: string, value: unknown): string | undefined {
+export function nodeOptionHint(path: string, value: unknown): string | undefined {
   const name = path.toLowerCase().replace(/[_-]/g, '')
-  return Object.hasOwn(NODE_ANSWERS, name) ? NODE_ANSWERS[name]?.(value) : undefined
+  return Object.hasOwn(NODE_HINTS, name) ? NODE_HINTS[name]?.(value) : undefined
 }
 
-const NODE_ANSWERS: Readonly<Record<string, Suggest>> = {
-  ...all(['dir', 'directory', 'path', 'folder', 'file', 'filename', 'storage'], option('dataDir')),
-  redis: instead("write store: 'redis://…', or remove the option to store tasks in dataDir"),
-  mongo: instead("write store: 'mongodb://…', or remove the option to store tasks in dataDir"),
+const NODE_HINTS: Readonly<Record<string, Suggest>> = {
+  ...sameHint(['dir', 'directory', 'path', 'folder', 'file', 'filename', 'storage'], option('dataDir')),
+  redis: fixedHint("write store: 'redis://…', or remove the option to store tasks in dataDir"),
+  mongo: fixedHint("write store: 'mongodb://…', or remove the option to store tasks in dataDir"),
   // The hint does not repeat the value, which may contain a password.
-  ...all(
+  ...sameHint(
     ['connection', 'connectionstring', 'db', 'database', 'databaseurl', 'postgres', 'client'],
-    instead("write store: 'postgres://…', or remove the option to store tasks in dataDir"),
+    fixedHint("write store: 'postgres://…', or remove the option to store tasks in dataDir"),
   ),
   port: value =>
-    `write http: '127.0.0.1:${isShown(value) ? String(value) : 7410}' for the HTTP API, or \`listen\` for connections from other nodes`,
-  host: instead(
+    `write http: '127.0.0.1:${isQuotable(value) ? String(value) : 7410}' for the HTTP API, or \`listen\` for connections from other nodes`,
+  host: fixedHint(
     "write http: '127.0.0.1:7410' for the HTTP API, or `listen` for connections from other nodes",
   ),
-  'http.port': instead("write listen: '127.0.0.1:7410', with host and port"),
-  'http.host': instead("write listen: '127.0.0.1:7410', with host and port"),
-  token: instead('write http: { listen, token } for an API token, or pass a join token in `join`'),
-  secret: instead('write mesh: { secret }'),
-  name: instead('write mesh: { name }'),
-  ...all(['expect', 'replicas', 'zone', 'weight'], instead('move it into mesh: { }')),
-  ...all(['peers', 'nodes', 'seeds', 'bootstrap', 'cluster'], option('join')),
-  ...all(['maxconcurrency', 'defaultconcurrency', 'workers'], option('concurrency')),
-  ...all(
+  'http.port': fixedHint("write listen: '127.0.0.1:7410', with host and port"),
+  'http.host': fixedHint("write listen: '127.0.0.1:7410', with host and port"),
+  token: fixedHint('write http: { listen, token } for an API token, or pass a join token in `join`'),
+  secret: fixedHint('write mesh: { secret }'),
+  name: fixedHint('write mesh: { name }'),
+  ...sameHint(['expect', 'replicas', 'zone', 'weight'], fixedHint('move it into mesh: { }')),
+  ...sameHint(['peers', 'nodes', 'seeds', 'bootstrap', 'cluster'], option('join')),
+  ...sameHint(['maxconcurrency', 'defaultconcurrency', 'workers'], option('concurrency')),
+  ...sameHint(
     ['timezone', 'tz', 'retry', 'attempts', 'timeout', 'guarantee'],
-    instead('pass it to schedule(), because it is a task option'),
+    fixedHint('pass it to schedule(), because it is a task option'),
   ),
-  ...all(
+  ...sameHint(
     ['processevery', 'pollinterval', 'pollingintervalseconds'],
-    instead('remove it, because Carillon does not poll for tasks'),
+    fixedHint('remove it, because Carillon does not poll for tasks'),
   ),
-  ...all(['jobs', 'tasks', 'processors', 'tasklist'], option('handlers')),
+  ...sameHint(['jobs', 'tasks', 'processors', 'tasklist'], option('handlers')),
   gracefulshutdown: option('signals'),
 }
 
-function all(names: readonly string[], answer: Suggest): Record<string, Suggest> {
-  return Object.fromEntries(names.map(name => [name, answer]))
+function sameHint(names: readonly string[], hint: Suggest): Record<string, Suggest> {
+  return Object.fromEntries(names.map(name => [name, hint]))
 }
 
 const CRON = /^(?:@[a-z]+|(?:[^\s]+\s+){4,5}[^\s]+)$/
 const SHOWN_LENGTH_MAX = 60
 
 /** Returns true if the value is short enough to quote in an error message. */
-function isShown(value: unknown): boolean {
+function isQuotable(value: unknown): boolean {
   if (value === undefined || value === null || typeof value === 'function') return false
-  return written(value).length <= SHOWN_LENGTH_MAX
+  return toLiteral(value).length <= SHOWN_LENGTH_MAX
 }
 
 /** Formats a value as a JavaScript literal. Never throws. */
-function written(value: unknown): string {
+function toLiteral(value: unknown): string {
   if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'a Date' : `'${value.toISOString()}'`
   try {
     const json = JSON.stringify(value) ?? String(value)

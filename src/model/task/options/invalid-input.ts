@@ -11,7 +11,10 @@ import { jsonText } from '../json-value.ts'
 /** The error for an invalid value. */
 export function invalid(field: string, value: unknown, allowed: string, cause?: unknown): CarillonError {
   const safe = /(?:^|\.)url$/.test(field) ? withRedactedUrls(value) : value
-  return new CarillonError('INVALID', `${field} is ${shown(safe)}. Expected ${allowed}.`, { field, cause })
+  return new CarillonError('INVALID', `${field} is ${describeValue(safe)}. Expected ${allowed}.`, {
+    field,
+    cause,
+  })
 }
 
 function withRedactedUrls(value: unknown): unknown {
@@ -21,13 +24,13 @@ function withRedactedUrls(value: unknown): unknown {
 }
 
 /** Formats a value for an error message, truncated and with credentials redacted. Never throws. */
-export function shown(value: unknown): string {
+export function describeValue(value: unknown): string {
   if (typeof value === 'function') return 'a function'
   if (typeof value === 'number') return String(value)
-  if (typeof value === 'bigint') return cut(`${value}n`)
+  if (typeof value === 'bigint') return truncate(`${value}n`)
   if (typeof value === 'symbol') return 'a symbol'
   if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'an invalid Date' : value.toISOString()
-  if (typeof value === 'string') return cut(JSON.stringify(redact(value.slice(0, SCANNED_LENGTH_MAX))))
+  if (typeof value === 'string') return truncate(JSON.stringify(redact(value.slice(0, SCANNED_LENGTH_MAX))))
   let text: string
   try {
     text =
@@ -37,12 +40,12 @@ export function shown(value: unknown): string {
   } catch {
     text = Object.prototype.toString.call(value)
   }
-  const kind = text === '{}' ? nameOfKind(value as object) : undefined
-  return kind === undefined ? cut(text) : `${/^[AEIO]/.test(kind) ? 'an' : 'a'} ${cut(kind)}`
+  const kind = text === '{}' ? classNameOf(value as object) : undefined
+  return kind === undefined ? truncate(text) : `${/^[AEIO]/.test(kind) ? 'an' : 'a'} ${truncate(kind)}`
 }
 
 /** Returns the class name of an object that serializes as `{}`, such as an AbortController or a Map. */
-function nameOfKind(value: object): string | undefined {
+function classNameOf(value: object): string | undefined {
   try {
     const { constructor: kind } = value
     return typeof kind === 'function' && kind !== Object && kind.name !== '' ? kind.name : undefined
@@ -55,15 +58,15 @@ const SHOWN_LENGTH_MAX = 100
 /** Redaction scans more characters than are displayed, because a password may extend far past the displayed part. */
 const SCANNED_LENGTH_MAX = 2500
 
-function cut(text: string): string {
+function truncate(text: string): string {
   return text.length <= SHOWN_LENGTH_MAX ? text : `${text.slice(0, SHOWN_LENGTH_MAX - 3)}...`
 }
 
-interface UnknownName {
+interface UnknownOption {
   readonly name: string
   readonly field: string
   /** A hint that names the equivalent Carillon option, if there is one. */
-  readonly ours: string | undefined
+  readonly hint: string | undefined
 }
 
 const UNKNOWN_SHOWN_MAX = 6
@@ -72,24 +75,28 @@ const UNKNOWN_SHOWN_MAX = 6
  * Builds one error for several unknown options, which are common when migrating from another scheduler. The message
  * starts with the first option that has no hint, and then lists the options that have hints.
  */
-export function unknownNames(names: readonly UnknownName[], known: readonly string[]): CarillonError {
-  const strange = names.find(({ ours }) => ours === undefined)
-  const answered = names.filter(({ ours }) => ours !== undefined).slice(0, UNKNOWN_SHOWN_MAX)
-  const texts = answered.map(({ field, ours }) => `${cut(field)} is not a known option: ${ours}.`)
-  if (strange !== undefined) texts.unshift(unknownName(strange.field, strange.name, known).message)
-  const first = strange ?? names[0]
-  return new CarillonError('INVALID', texts.join(' '), { field: cut(first?.field ?? '') })
+export function unknownOptionsError(
+  names: readonly UnknownOption[],
+  known: readonly string[],
+): CarillonError {
+  const firstWithoutHint = names.find(({ hint }) => hint === undefined)
+  const withHints = names.filter(({ hint }) => hint !== undefined).slice(0, UNKNOWN_SHOWN_MAX)
+  const texts = withHints.map(({ field, hint }) => `${truncate(field)} is not a known option: ${hint}.`)
+  if (firstWithoutHint !== undefined)
+    texts.unshift(unknownOptionError(firstWithoutHint.field, firstWithoutHint.name, known).message)
+  const first = firstWithoutHint ?? names[0]
+  return new CarillonError('INVALID', texts.join(' '), { field: truncate(first?.field ?? '') })
 }
 
 /** Builds the error for one unknown option, and suggests the most similar valid name. */
-export function unknownName(field: string, wrong: string, known: readonly string[]): CarillonError {
-  const near = nearest(wrong.slice(0, SHOWN_LENGTH_MAX), known)
+export function unknownOptionError(field: string, name: string, known: readonly string[]): CarillonError {
+  const near = nearest(name.slice(0, SHOWN_LENGTH_MAX), known)
   const hint = near === undefined ? '' : `Did you mean ${near}? `
   return new CarillonError(
     'INVALID',
-    `${cut(field)} is not a known option. ${hint}Valid options: ${known.join(', ')}.`,
+    `${truncate(field)} is not a known option. ${hint}Valid options: ${known.join(', ')}.`,
     {
-      field: cut(field),
+      field: truncate(field),
     },
   )
 }
@@ -109,7 +116,7 @@ export function checkStepName(name: unknown, field: string): string {
 }
 
 /** Serializes a message value, with undefined as null. Throws INVALID if JSON would drop or alter any part. */
-export function messageText(value: unknown): string {
+export function serializeMessage(value: unknown): string {
   if (value === undefined) return 'null'
   const json = jsonText(value)
   if ('text' in json) return json.text

@@ -17,13 +17,13 @@ import {
 import type { RetryPolicy } from '../retry.ts'
 import { CALENDAR_NAME_TEXT, EXCEPT_MAX } from '../schedule/calendars/names.ts'
 import { type Duration, parseDuration } from '../schedule/duration.ts'
-import { type Instant, type InstantContext, readInstant, readLastInstant } from '../schedule/instant.ts'
+import { type Instant, type InstantContext, readInclusiveEnd, readInstant } from '../schedule/instant.ts'
 import { RRULE_LENGTH_MAX } from '../schedule/rrule/rule-set.ts'
 import type { Recurring } from '../schedule/schedule.ts'
 import type { WhenOptions } from '../when.ts'
 import { optionHint } from './hints.ts'
 import {
-  checkerOf,
+  createValidator,
   DURATION,
   FLAG,
   INSTANT,
@@ -451,10 +451,10 @@ export const TASK_SCHEMA = object(
   'an object of task options',
 )
 
-export const checkTaskShape = checkerOf(TASK_SCHEMA, optionHint)
+export const checkTaskShape = createValidator(TASK_SCHEMA, optionHint)
 
 /** Validates the step options that tasks also have. */
-export const checkStepShape = checkerOf(
+export const checkStepShape = createValidator(
   object({ retry: TASK_SCHEMA.properties.retry, timeout: DURATION }, 'an object { retry, timeout, undo }'),
 )
 
@@ -464,7 +464,7 @@ export const checkStepShape = checkerOf(
 /**
  * Maps each stored field to its option. The converters `keep` and `export` are omitted if the value is stored as is.
  */
-export type KeptOptions<Stored> = {
+export type OptionMappings<Stored> = {
   readonly [Field in keyof Stored]-?: {
     [Option in keyof TaskOptions]-?: {
       readonly option: Option
@@ -474,21 +474,21 @@ export type KeptOptions<Stored> = {
         field: string,
         context: InstantContext,
       ): Stored[Field] | undefined
-      export?(kept: NonNullable<Stored[Field]>): TaskOptions[Option]
+      export?(stored: NonNullable<Stored[Field]>): TaskOptions[Option]
     }
   }[keyof TaskOptions]
 }
 
 /** Options for `every`, `cron` and `rrule` schedules. `parseCalendarOptions` handles the calendar options together. */
-export const RECURRING_OPTIONS: KeptOptions<Omit<Recurring, 'autoJitter'>> = {
-  start: { option: 'start', keep: readInstant, export: exportedInstant },
+export const RECURRING_OPTIONS: OptionMappings<Omit<Recurring, 'autoJitter'>> = {
+  start: { option: 'start', keep: readInstant, export: exportTimestamp },
   end: {
     option: 'end',
-    keep: (end, field, context) => readLastInstant(end, field, { ...context, phaseOfMs: undefined }),
-    export: exportedInstant,
+    keep: (end, field, context) => readInclusiveEnd(end, field, { ...context, phaseOfMs: undefined }),
+    export: exportTimestamp,
   },
   max: { option: 'max' },
-  jitterMs: { option: 'jitter', keep: jitterOf },
+  jitterMs: { option: 'jitter', keep: parseJitter },
   first: { option: 'first' },
   except: { option: 'except', keep: () => undefined },
   only: { option: 'only', keep: () => undefined },
@@ -498,7 +498,7 @@ export const RECURRING_OPTIONS: KeptOptions<Omit<Recurring, 'autoJitter'>> = {
 /**
  * Options stored in the policy. `debounce` and `throttle` apply per call and are not exported. `backfill` is internal.
  */
-export const POLICY_OPTIONS: KeptOptions<Omit<Policy, 'debounce' | 'throttleMs' | 'backfill'>> = {
+export const POLICY_OPTIONS: OptionMappings<Omit<Policy, 'debounce' | 'throttleMs' | 'backfill'>> = {
   guarantee: { option: 'guarantee' },
   precision: { option: 'precision' },
   priority: { option: 'priority' },
@@ -508,11 +508,11 @@ export const POLICY_OPTIONS: KeptOptions<Omit<Policy, 'debounce' | 'throttleMs' 
   inOrder: { option: 'inOrder', keep: inOrder => inOrder || undefined },
   startWithinMs: {
     option: 'startWithin',
-    keep: lengthUpTo(Number.POSITIVE_INFINITY, 'a duration of at least 1 ms'),
+    keep: durationParser(Number.POSITIVE_INFINITY, 'a duration of at least 1 ms'),
   },
   retry: {
     option: 'retry',
-    keep: retryOf,
+    keep: parseRetry,
     export: ({ kind, baseMs: base, maxDelayMs: maxDelay, max, jitter }) => ({
       kind,
       base,
@@ -523,13 +523,13 @@ export const POLICY_OPTIONS: KeptOptions<Omit<Policy, 'debounce' | 'throttleMs' 
   },
   misfire: {
     option: 'misfire',
-    keep: misfireOf,
+    keep: parseMisfire,
     export: ({ kind, max, afterMs }) => ({ kind, max, after: afterMs }),
   },
-  timeoutMs: { option: 'timeout', keep: lengthUpTo(2_147_483_647, 'a duration from 1 ms to 24 days') },
+  timeoutMs: { option: 'timeout', keep: durationParser(2_147_483_647, 'a duration from 1 ms to 24 days') },
   keep: {
     option: 'keep',
-    keep: keepOf,
+    keep: parseKeep,
     export: ({ ageMs: age, runs }) => ({
       ...(age !== undefined && { age }),
       ...(runs !== undefined && { runs }),
@@ -538,22 +538,22 @@ export const POLICY_OPTIONS: KeptOptions<Omit<Policy, 'debounce' | 'throttleMs' 
 }
 
 /** A loosely typed entry of an option table, for code that iterates over the table. */
-export interface KeptOption {
+export interface OptionMapping {
   readonly option: keyof TaskOptions
   keep?(value: unknown, field: string, context: InstantContext): unknown
-  export?(kept: unknown): unknown
+  export?(stored: unknown): unknown
 }
 
 /** Returns a parser for durations from 1 ms to `maxMs`. */
-export function lengthUpTo(mostMs: number, allowed: string): (value: Duration, field: string) => number {
+export function durationParser(maxMs: number, allowed: string): (value: Duration, field: string) => number {
   return (value, field) => {
     const ms = parseDuration(value, field)
-    if (ms >= 1 && ms <= mostMs) return ms
+    if (ms >= 1 && ms <= maxMs) return ms
     throw invalid(field, value, allowed)
   }
 }
 
-export function retryOf(retry: NonNullable<TaskOptions['retry']>, field: string): RetryPolicy {
+export function parseRetry(retry: NonNullable<TaskOptions['retry']>, field: string): RetryPolicy {
   const base = DEFAULT_POLICY.retry
   if (retry === true) return base
   if (retry === false) return { ...base, max: 1 }
@@ -569,14 +569,14 @@ export function retryOf(retry: NonNullable<TaskOptions['retry']>, field: string)
 }
 
 /** Parses the `jitter` option. Returns undefined for 'auto', which validate.ts handles. */
-function jitterOf(jitter: Duration, field: string): number | undefined {
+function parseJitter(jitter: Duration, field: string): number | undefined {
   if (jitter === 'auto') return undefined
   if (typeof jitter === 'string' && /^\D*$/.test(jitter))
     throw invalid(field, jitter, "a duration like '10m', or 'auto'")
   return parseDuration(jitter, field) || undefined
 }
 
-function keepOf(keep: NonNullable<TaskOptions['keep']>, field: string): KeepPolicy {
+function parseKeep(keep: NonNullable<TaskOptions['keep']>, field: string): KeepPolicy {
   if (typeof keep !== 'object') return { ageMs: parseDuration(keep, field) }
   const { age, runs } = keep
   return {
@@ -585,7 +585,7 @@ function keepOf(keep: NonNullable<TaskOptions['keep']>, field: string): KeepPoli
   }
 }
 
-function misfireOf(misfire: NonNullable<TaskOptions['misfire']>, field: string): MisfirePolicy {
+function parseMisfire(misfire: NonNullable<TaskOptions['misfire']>, field: string): MisfirePolicy {
   const base = DEFAULT_POLICY.misfire
   if (typeof misfire === 'string') return { ...base, kind: misfire }
   return {
@@ -595,12 +595,12 @@ function misfireOf(misfire: NonNullable<TaskOptions['misfire']>, field: string):
   }
 }
 
-export function durationOr(value: Duration | undefined, field: string, missing: number): number {
-  return value === undefined ? missing : parseDuration(value, field)
+export function durationOr(value: Duration | undefined, field: string, fallback: number): number {
+  return value === undefined ? fallback : parseDuration(value, field)
 }
 
 /** Formats a timestamp as ISO 8601 for readability. Timestamps after the year 9999 stay numbers. */
-export function exportedInstant(at: number): string | number {
+export function exportTimestamp(at: number): string | number {
   const text = new Date(at).toISOString()
   return text.startsWith('+') ? at : text
 }

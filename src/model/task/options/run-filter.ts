@@ -65,17 +65,17 @@ export interface HistorySource {
 }
 
 /** Iterates over a paginated list. Each page is fetched after the previous page has been consumed. */
-export async function* pages<Page extends { readonly after: string | null }>(
-  ask: (after: string | undefined) => Promise<Page>,
+export async function* paginate<Page extends { readonly after: string | null }>(
+  fetchPage: (after: string | undefined) => Promise<Page>,
 ): AsyncGenerator<Page> {
   for (let after: string | null | undefined; after !== null; ) {
-    const page: Page = await ask(after)
+    const page: Page = await fetchPage(after)
     yield page
     after = page.after ?? null
   }
 }
 
-const PAGE = 500
+const PAGE_SIZE = 500
 
 export class PagedHistory implements RunHistory {
   readonly #source: HistorySource
@@ -90,17 +90,17 @@ export class PagedHistory implements RunHistory {
 
   async *[Symbol.asyncIterator](): AsyncGenerator<RunView> {
     let after = this.#cursor
-    let left = this.#limit
+    let remaining = this.#limit
     do {
-      const page = await this.#source.page(after, Math.min(PAGE, left))
+      const page = await this.#source.page(after, Math.min(PAGE_SIZE, remaining))
       yield* page.runs
-      left -= page.runs.length
+      remaining -= page.runs.length
       after = page.after ?? undefined
-    } while (after !== undefined && left > 0)
+    } while (after !== undefined && remaining > 0)
   }
 
   async page(): Promise<{ readonly runs: readonly RunView[]; readonly cursor: string | null }> {
-    const limit = Math.min(PAGE, this.#limit)
+    const limit = Math.min(PAGE_SIZE, this.#limit)
     const runs: RunView[] = []
     let after: string | null | undefined = this.#cursor
     // With a selective filter, the engine may return an empty page even though more pages follow.

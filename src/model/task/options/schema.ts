@@ -16,9 +16,9 @@ import {
 import { NAME_PATTERN } from '../ids.ts'
 import { LABEL_PATTERN, LABEL_TEXT, TENANT_LENGTH_MAX, TENANT_PATTERN, TENANT_TEXT } from '../policy-text.ts'
 import { RUN_ENDS, TASK_STATES } from '../states.ts'
-import { invalid, unknownNames } from './invalid-input.ts'
+import { invalid, unknownOptionsError } from './invalid-input.ts'
 
-export { invalid, shown, unknownName } from './invalid-input.ts'
+export { describeValue, invalid, unknownOptionError } from './invalid-input.ts'
 
 export const NAME_TEXT = "1 to 200 letters, digits or _ . : - characters (but not '.' or '..')"
 
@@ -58,11 +58,11 @@ export const TENANT = Type.String({
 export const TAG = text(100, 'a tag of 1 to 100 characters')
 export const KEY = text(512, 'a string of 1 to 512 characters')
 
-export const checkFilterShape = checkerOf(
+export const checkFilterShape = createValidator(
   object({ state: oneOf(TASK_STATES), name: NAME, tag: TAG, tenant: TENANT, key: KEY, whole: FLAG }),
 )
 
-export const checkRunsFilterShape = checkerOf(
+export const checkRunsFilterShape = createValidator(
   object({
     ...{ since: INSTANT, until: INSTANT, state: oneOf(RUN_ENDS), name: NAME, tag: TAG },
     task: text(256, 'a task id or part of a task id'),
@@ -79,12 +79,15 @@ export const checkRunsFilterShape = checkerOf(
 )
 
 /** Suggests the right option for an unknown one, by its path and value. */
-export type Advice = (path: string, value: unknown) => string | undefined
+export type HintProvider = (path: string, value: unknown) => string | undefined
 
 /**
  * Compiles a schema into a validator that throws INVALID. `at` is a prefix for the field name, such as '[3]' or 'task'.
  */
-export function checkerOf(schema: Schema, advice?: Advice): (value: unknown, at?: string) => void {
+export function createValidator(
+  schema: Schema,
+  advice?: HintProvider,
+): (value: unknown, at?: string) => void {
   const checker = compile(schema)
   return (value, at = '') => {
     if (checker.check(value)) return
@@ -94,21 +97,21 @@ export function checkerOf(schema: Schema, advice?: Advice): (value: unknown, at?
     const path = chosen.path.split('/').slice(1)
     const part = valueAt(value, path)
     if (extra?.unknown !== undefined)
-      throw unknownNames(
+      throw unknownOptionsError(
         extra.unknown.map(name => {
-          const ours = advice?.([...path, name].join('.'), (part as Record<string, unknown>)[name])
-          return { name, field: fieldOf(at, [...path, name]), ours }
+          const hint = advice?.([...path, name].join('.'), (part as Record<string, unknown>)[name])
+          return { name, field: fieldOf(at, [...path, name]), hint: hint }
         }),
         propertiesOf(schemaAt(schema, path)),
       )
     const { maxItems } = schemaAt(schema, path) ?? {}
     const seen = Array.isArray(part) ? part.slice(0, maxItems) : part
-    throw refusalOf(fieldOf(at, path), seen, descriptionAt(schema, path))
+    throw invalidValueError(fieldOf(at, path), seen, descriptionAt(schema, path))
   }
 }
 
 /** Builds the error for an invalid value. Errors may be logged, so only the length or type of a secret is shown. */
-function refusalOf(field: string, value: unknown, allowed: string): CarillonError {
+function invalidValueError(field: string, value: unknown, allowed: string): CarillonError {
   const isSecret = /(?:^|[._])(?:secret(?:\[\d\])?|token|http\.key)$/i.test(field)
   if (!isSecret || value === undefined || value === null || typeof value === 'boolean')
     return invalid(field, value, allowed)
@@ -173,4 +176,4 @@ export const BACKFILL_SCHEMA = object({
   dryRun: FLAG,
 })
 
-export const checkBackfillShape = checkerOf(BACKFILL_SCHEMA)
+export const checkBackfillShape = createValidator(BACKFILL_SCHEMA)

@@ -9,19 +9,19 @@
 
 import { CarillonError } from '../../../errors.ts'
 import type { DefinitionInput } from '../definition.ts'
-import { inOrderKey, isAt, keyedIdAt, NAME_PATTERN, placeOf } from '../ids.ts'
+import { hashSlotOfSequence, inOrderKey, isInHashSlot, keyedIdInSlot, NAME_PATTERN } from '../ids.ts'
 import { jsonText, PAYLOAD_BYTES_MAX } from '../json-value.ts'
 import { KEY_TTL_MS } from '../pending.ts'
 import { DEFAULT_POLICY, type Policy, policyText } from '../policy.ts'
 import { withTenant } from '../policy-text.ts'
 import { withAutoJitter } from '../schedule/auto-jitter.ts'
-import { keptCalendars } from '../schedule/calendars/names.ts'
+import { parseCalendarOptions } from '../schedule/calendars/names.ts'
 import { withShortNames } from '../schedule/cron.ts'
 import { checkCron, parseInterval } from '../schedule/cron-advice.ts'
 import { INSTANT_MAX, type InstantContext, readInstant } from '../schedule/instant.ts'
-import { checkZoneOfEvery, isPast, recurrenceOf } from '../schedule/recurrence.ts'
-import { keptRrule } from '../schedule/rrule/rule-set.ts'
-import { keptDst, type Recurring, type Schedule } from '../schedule/schedule.ts'
+import { checkZoneOfEvery, hasScheduleEnded, recurrenceOf } from '../schedule/recurrence.ts'
+import { normalizeRrule } from '../schedule/rrule/rule-set.ts'
+import { type Recurring, type Schedule, storedDstPolicy } from '../schedule/schedule.ts'
 import { checkZone } from '../schedule/zone.ts'
 import { storedWhen } from '../when.ts'
 import {
@@ -29,9 +29,9 @@ import {
   checkTaskShape,
   type Duration,
   durationOr,
+  durationParser,
   type Instant,
-  type KeptOption,
-  lengthUpTo,
+  type OptionMapping,
   POLICY_OPTIONS,
   RECURRING_OPTIONS,
   type TaskOptions,
@@ -48,7 +48,7 @@ export interface TaskDefaults {
    * Generates a task id. `isSingle` is false within a batch. If `slot` is set, the id must hash to it
    * (model/task/ids.ts).
    */
-  readonly mintId: (isSingle: boolean, place?: number) => string
+  readonly mintId: (isSingle: boolean, slot?: number) => string
   /** The id of a task with a key (model/task/derived-ids.ts). */
   readonly idOfKey: (name: string, key: string) => string
   readonly now: () => number
@@ -58,8 +58,8 @@ const EVERY_MS_MIN = 100
 /** The stored policy JSON is limited to 8 KiB. Only tags can make it that long. */
 const POLICY_BYTES_MAX = 8000
 /** Timestamps outside this range may be in seconds or microseconds by mistake, so they get full validation. */
-const QUICK_INSTANT_MIN = 1e11
-const QUICK_INSTANT_MAX = 1e14
+const FAST_PATH_TIMESTAMP_MIN = 1e11
+const FAST_PATH_TIMESTAMP_MAX = 1e14
 
 /** Validates task options, or throws INVALID. `at` prefixes field names in errors, for example '[3]' in a batch. */
 export function defineTask(
@@ -68,7 +68,7 @@ export function defineTask(
   at = '',
 ): DefinitionInput {
   try {
-    return quickly(options, defaults, at) ?? carefully(options, defaults, at)
+    return tryFastPath(options, defaults, at) ?? validateFully(options, defaults, at)
   } catch (error) {
     if (error instanceof CarillonError) throw error
     // A getter, proxy or toJSON method in the user's options threw.
@@ -78,21 +78,21 @@ export function defineTask(
   }
 }
 
-const QUICK_FIELDS = new Set(['name', 'payload', 'after', 'at'])
-const QUICK_POLICY = ['guarantee', 'priority', 'precision', 'timeout', 'startWithin', 'label'] as const
-const QUICK_POLICY_FIELDS = new Set<string>(QUICK_POLICY)
+const FAST_PATH_FIELDS = new Set(['name', 'payload', 'after', 'at'])
+const FAST_PATH_POLICY = ['guarantee', 'priority', 'precision', 'timeout', 'startWithin', 'label'] as const
+const FAST_PATH_POLICY_FIELDS = new Set<string>(FAST_PATH_POLICY)
 
 /** Policy options that passed full validation, with the JSON (`text`) that they produced under `defaultText`. */
-interface KnownPolicy extends Pick<TaskOptions, (typeof QUICK_POLICY)[number]> {
+interface CachedPolicy extends Pick<TaskOptions, (typeof FAST_PATH_POLICY)[number]> {
   readonly defaultText: string
   readonly text: string
 }
 
 /** Cache for the fast path: the validated handler names, each with its most recent policy. */
-const knownNames = new Map<string, KnownPolicy | null>()
+const knownNames = new Map<string, CachedPolicy | null>()
 const KNOWN_NAMES_MAX = 10_000
 
-function isSamePolicy(task: TaskOptions, known: KnownPolicy): boolean {
+function isSamePolicy(task: TaskOptions, known: CachedPolicy): boolean {
   return (
     task.guarantee === known.guarantee &&
     task.priority === known.priority &&
@@ -104,10 +104,10 @@ function isSamePolicy(task: TaskOptions, known: KnownPolicy): boolean {
 }
 
 /** Caches a validated task's name and policy. The cached options are primitives, so the caller cannot mutate them. */
-function remember(name: string, task: TaskOptions, defaults: TaskDefaults, text: string): void {
+function cachePolicy(name: string, task: TaskOptions, defaults: TaskDefaults, text: string): void {
   if (knownNames.size >= KNOWN_NAMES_MAX && !knownNames.has(name)) return
   for (const field in task) {
-    if (QUICK_FIELDS.has(field) || QUICK_POLICY_FIELDS.has(field)) continue
+    if (FAST_PATH_FIELDS.has(field) || FAST_PATH_POLICY_FIELDS.has(field)) continue
     if (!knownNames.has(name)) knownNames.set(name, null)
     return
   }
@@ -117,7 +117,7 @@ function remember(name: string, task: TaskOptions, defaults: TaskDefaults, text:
 }
 
 /** Defines a common task without using the schema. Returns undefined if the task needs full validation. */
-function quickly(
+function tryFastPath(
   options: TaskOptions | CommandOptions,
   defaults: TaskDefaults,
   at: string,
@@ -125,8 +125,8 @@ function quickly(
   if (typeof options !== 'object' || options === null) return undefined
   let hasPolicy = false
   for (const field in options) {
-    if (QUICK_FIELDS.has(field)) continue
-    if (!QUICK_POLICY_FIELDS.has(field)) return undefined
+    if (FAST_PATH_FIELDS.has(field)) continue
+    if (!FAST_PATH_POLICY_FIELDS.has(field)) return undefined
     hasPolicy = true
   }
   const { name, payload, after, at: given } = options as TaskOptions
@@ -147,7 +147,7 @@ function quickly(
     instant = madeAt + after
   } else if (given !== undefined) {
     if (typeof given !== 'number' || !Number.isSafeInteger(given)) return undefined
-    if (given < QUICK_INSTANT_MIN || given > QUICK_INSTANT_MAX) return undefined
+    if (given < FAST_PATH_TIMESTAMP_MIN || given > FAST_PATH_TIMESTAMP_MAX) return undefined
     instant = given
   }
   if (instant > INSTANT_MAX) return undefined
@@ -164,7 +164,7 @@ function quickly(
   }
 }
 
-function carefully(
+function validateFully(
   options: TaskOptions | CommandOptions,
   defaults: TaskDefaults,
   at: string,
@@ -173,7 +173,7 @@ function carefully(
     throw invalid(at === '' ? 'the task' : at, options, exampleFor(options))
   checkIdShape(options, at)
   const prefix = at === '' ? '' : `${at}.`
-  const waiting = options?.when === undefined ? undefined : whenOf(options, prefix)
+  const whenSchedule = options?.when === undefined ? undefined : whenOf(options, prefix)
   checkTaskShape(options, at)
   const { command, ...rest } = options as TaskOptions & { command?: string }
   const task: TaskOptions =
@@ -195,38 +195,39 @@ function carefully(
   const isKeyed = key !== undefined || (task.keyTtl !== undefined && KEY_ID.test(id ?? ''))
   if (task.keyTtl !== undefined && !isKeyed)
     throw invalid(`${prefix}keyTtl`, task.keyTtl, '`key` to be set as well')
-  const pace = paceOf(task, prefix)
-  const written =
-    pace.debounce === undefined
-      ? (waiting ?? scheduleOf(task, madeAt, prefix))
-      : ({ kind: 'at', at: madeAt + pace.debounce.waitMs } as const)
-  const schedule = task.jitter === 'auto' ? withAutoJitter(written, madeAt, `${prefix}jitter`) : written
-  const policy = policyText({ ...policyOf(task, defaults.policy, schedule, prefix), ...pace })
-  if (policy.length > POLICY_BYTES_MAX / 3 && bytesOf(policy) > POLICY_BYTES_MAX) {
+  const coalescing = parseCoalescing(task, prefix)
+  const baseSchedule =
+    coalescing.debounce === undefined
+      ? (whenSchedule ?? scheduleOf(task, madeAt, prefix))
+      : ({ kind: 'at', at: madeAt + coalescing.debounce.waitMs } as const)
+  const schedule =
+    task.jitter === 'auto' ? withAutoJitter(baseSchedule, madeAt, `${prefix}jitter`) : baseSchedule
+  const policy = policyText({ ...policyOf(task, defaults.policy, schedule, prefix), ...coalescing })
+  if (policy.length > POLICY_BYTES_MAX / 3 && utf8Length(policy) > POLICY_BYTES_MAX) {
     throw invalid(
       `${prefix}tags`,
       task.tags,
       `tags with a total JSON size of at most ${POLICY_BYTES_MAX} bytes`,
     )
   }
-  if (command === undefined) remember(task.name, task, defaults, policy)
-  const place = task.inOrder === true ? placeInOrder(task, prefix) : undefined
+  if (command === undefined) cachePolicy(task.name, task, defaults, policy)
+  const slot = task.inOrder === true ? inOrderSlotOf(task, prefix) : undefined
   const taskId =
     key !== undefined
-      ? place === undefined
+      ? slot === undefined
         ? defaults.idOfKey(task.name, key)
-        : keyedIdAt(place, defaults.idOfKey(task.name, inOrderKey(key, task.tenant)))
-      : (id ?? defaults.mintId(at === '', place))
-  const isOwnId = id !== undefined || key !== undefined
-  if (schedule.kind !== 'at') checkFires(schedule, { id: taskId, isOwnId, madeAt }, prefix)
-  const isJoined = pace.debounce !== undefined || pace.throttleMs !== undefined
+        : keyedIdInSlot(slot, defaults.idOfKey(task.name, inOrderKey(key, task.tenant)))
+      : (id ?? defaults.mintId(at === '', slot))
+  const hasExplicitId = id !== undefined || key !== undefined
+  if (schedule.kind !== 'at') checkFires(schedule, { id: taskId, hasExplicitId, madeAt }, prefix)
+  const isCoalesced = coalescing.debounce !== undefined || coalescing.throttleMs !== undefined
   const keyTtlMs = !isKeyed ? 0 : durationOr(task.keyTtl, `${prefix}keyTtl`, KEY_TTL_MS)
   return {
     id: taskId,
-    isGenerated: !isOwnId,
-    ifAbsent: isKeyed && !isJoined,
+    isGenerated: !hasExplicitId,
+    ifAbsent: isKeyed && !isCoalesced,
     // A throttled task is retained for one period after it ends, so that the next call can see when it last ran.
-    keyTtlMs: isJoined ? (pace.throttleMs ?? 0) : isKeyed ? Math.max(1, keyTtlMs) : 0,
+    keyTtlMs: isCoalesced ? (coalescing.throttleMs ?? 0) : isKeyed ? Math.max(1, keyTtlMs) : 0,
     name: task.name,
     madeAt,
     schedule,
@@ -241,7 +242,7 @@ const NOT_WITH_WHEN = [
   ...(['misfire', 'debounce', 'throttle', 'inOrder'] as const),
 ]
 
-const INSTEAD_OF_WHEN: Readonly<Partial<Record<keyof TaskOptions, string>>> = {
+const WHEN_CONFLICT_HINTS: Readonly<Partial<Record<keyof TaskOptions, string>>> = {
   first: '. Call trigger(id) to run the task now',
   except: '. Set the calendar on a dependency instead',
   only: '. Set the calendar on a dependency instead',
@@ -254,53 +255,54 @@ function whenOf(task: TaskOptions | CommandOptions, prefix: string): Schedule {
     throw invalid(
       `${prefix}${other}`,
       task[other],
-      `this option to be omitted, because a task with \`when\` runs as soon as its dependencies complete${INSTEAD_OF_WHEN[other] ?? ''}`,
+      `this option to be omitted, because a task with \`when\` runs as soon as its dependencies complete${WHEN_CONFLICT_HINTS[other] ?? ''}`,
     )
   return task.max === undefined ? schedule : { ...schedule, max: task.max }
 }
 
 /** Validates an `inOrder` task, and returns the hash slot of its FIFO sequence. */
-function placeInOrder({ name, tenant, id, ...rest }: TaskOptions, prefix: string): number {
-  const refused = (allowed: string): CarillonError => invalid(`${prefix}inOrder`, true, allowed)
-  if (tenant === undefined) throw refused('`tenant` to be set as well, because tasks are ordered per tenant')
+function inOrderSlotOf({ name, tenant, id, ...rest }: TaskOptions, prefix: string): number {
+  const rejection = (allowed: string): CarillonError => invalid(`${prefix}inOrder`, true, allowed)
+  if (tenant === undefined)
+    throw rejection('`tenant` to be set as well, because tasks are ordered per tenant')
   const other = (['every', 'cron', 'rrule', 'debounce', 'throttle'] as const).find(
     field => rest[field] !== undefined,
   )
   if (other !== undefined)
-    throw refused(`either inOrder or ${other}, but not both, because an ordered task runs only once`)
-  const place = placeOf(name, tenant)
+    throw rejection(`either inOrder or ${other}, but not both, because an ordered task runs only once`)
+  const slot = hashSlotOfSequence(name, tenant)
   // An explicit id is accepted if it hashes to the slot, because an exported task carries its generated id.
-  if (id !== undefined && !isAt(place, id))
+  if (id !== undefined && !isInHashSlot(slot, id))
     throw invalid(
       `${prefix}id`,
       id,
       'this option to be omitted, because inOrder generates the id. Use `key` to deduplicate ordered tasks',
     )
-  return place
+  return slot
 }
 
-const paceLength = lengthUpTo(366 * 86_400_000, 'a duration from 1 ms to 366 days')
+const parseCoalescingPeriod = durationParser(366 * 86_400_000, 'a duration from 1 ms to 366 days')
 
 /** Parses `debounce` and `throttle`, which coalesce several `schedule()` calls into one run. */
-function paceOf(task: TaskOptions, prefix: string): Pick<Policy, 'debounce' | 'throttleMs'> {
+function parseCoalescing(task: TaskOptions, prefix: string): Pick<Policy, 'debounce' | 'throttleMs'> {
   const { debounce, throttle, key, id } = task
   if (debounce === undefined && throttle === undefined) return {}
   const field = debounce === undefined ? 'throttle' : 'debounce'
-  const refused = (allowed: string): CarillonError => invalid(`${prefix}${field}`, task[field], allowed)
+  const rejection = (allowed: string): CarillonError => invalid(`${prefix}${field}`, task[field], allowed)
   if (debounce !== undefined && throttle !== undefined)
-    throw refused('either debounce or throttle, but not both')
+    throw rejection('either debounce or throttle, but not both')
   if (key === undefined && id === undefined)
-    throw refused(
+    throw rejection(
       '`key` or `id` to be set as well, to identify which schedule() calls are merged into one run',
     )
   const other = (['after', 'at', 'every', 'cron', 'rrule', 'keyTtl'] as const).find(
     name => task[name] !== undefined,
   )
   if (other !== undefined)
-    throw refused(
+    throw rejection(
       `this option to be omitted when \`${other}\` is set, because both options determine when the task runs`,
     )
-  const length = (value: Duration, name: string): number => paceLength(value, `${prefix}${name}`)
+  const length = (value: Duration, name: string): number => parseCoalescingPeriod(value, `${prefix}${name}`)
   if (throttle !== undefined) return { throttleMs: length(throttle, 'throttle') }
   if (typeof debounce !== 'object') return { debounce: { waitMs: length(debounce as string, 'debounce') } }
   const { wait, max } = debounce
@@ -333,8 +335,8 @@ function checkIdShape(options: unknown, at: string): void {
 const KEY_ID = /^key-[0-9a-f]{40}$/
 
 const KINDS = ['after', 'at', 'every', 'cron', 'rrule'] as const
-const RECURRING = Object.entries<KeptOption>(RECURRING_OPTIONS)
-const POLICY = Object.entries<KeptOption>(POLICY_OPTIONS)
+const RECURRING = Object.entries<OptionMapping>(RECURRING_OPTIONS)
+const POLICY = Object.entries<OptionMapping>(POLICY_OPTIONS)
 
 function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule {
   const given = KINDS.filter(kind => task[kind] !== undefined)
@@ -360,7 +362,7 @@ function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule
   }
   if (task.dst !== undefined && kind !== 'cron' && kind !== 'rrule')
     throw invalid(`${prefix}dst`, task.dst, 'this option to be used only with `cron` or `rrule`')
-  if (task.tz !== undefined) zone(task.tz, `${prefix}tz`)
+  if (task.tz !== undefined) checkZoneField(task.tz, `${prefix}tz`)
   if (kind === undefined) return { kind: 'at', at: madeAt }
   if (kind === 'after') {
     const at = madeAt + durationOr(task.after, `${prefix}after`, 0)
@@ -378,15 +380,19 @@ function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule
       kind: 'cron',
       pattern: withShortNames(pattern),
       tz,
-      dst: keptDst(pattern, tz, task.dst),
+      dst: storedDstPolicy(pattern, tz, task.dst),
       ...recurringOf(task, { tz: task.tz, now: madeAt }, prefix),
     }
   }
   if (kind === 'rrule') {
     const hasStart = task.start !== undefined
-    const kept = keptRrule(task.rrule as string, { tz: task.tz, hasStart }, `${prefix}rrule`)
+    const normalized = normalizeRrule(task.rrule as string, { tz: task.tz, hasStart }, `${prefix}rrule`)
     const { gap = 'auto', overlap = 'auto' } = task.dst ?? {}
-    return { ...kept, dst: { gap, overlap }, ...recurringOf(task, { tz: kept.tz, now: madeAt }, prefix) }
+    return {
+      ...normalized,
+      dst: { gap, overlap },
+      ...recurringOf(task, { tz: normalized.tz, now: madeAt }, prefix),
+    }
   }
   const everyMs = parseInterval(task.every as string | number, `${prefix}every`, task.tz !== undefined)
   if (everyMs < EVERY_MS_MIN) throw invalid(`${prefix}every`, task.every, `${EVERY_MS_MIN} ms or more`)
@@ -408,27 +414,27 @@ function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule
 }
 
 function recurringOf(task: TaskOptions, context: InstantContext, prefix: string): Recurring {
-  const recurring = keepInto<Recurring>({}, RECURRING, task, prefix, context)
+  const recurring = storeOptions<Recurring>({}, RECURRING, task, prefix, context)
   const { start, end } = recurring
   if (start !== undefined && end !== undefined && end < start)
     throw invalid(`${prefix}end`, task.end, 'a time that is not before `start`')
   const hasCalendars = (task.except ?? task.only ?? task.otherwise) !== undefined
-  return hasCalendars ? { ...recurring, ...keptCalendars(task, prefix) } : recurring
+  return hasCalendars ? { ...recurring, ...parseCalendarOptions(task, prefix) } : recurring
 }
 
 /** Converts the task's options with a table from options.ts, and adds the results to `stored`. */
-function keepInto<Stored extends object>(
+function storeOptions<Stored extends object>(
   stored: Stored,
-  table: ReadonlyArray<readonly [string, KeptOption]>,
+  table: ReadonlyArray<readonly [string, OptionMapping]>,
   task: TaskOptions,
   prefix: string,
   context: InstantContext = {},
 ): Stored {
   for (const [field, { option, keep }] of table) {
     const value = task[option]
-    const kept =
+    const normalized =
       value === undefined || keep === undefined ? value : keep(value, `${prefix}${option}`, context)
-    if (kept !== undefined) (stored as Record<string, unknown>)[field] = kept
+    if (normalized !== undefined) (stored as Record<string, unknown>)[field] = normalized
   }
   return stored
 }
@@ -439,14 +445,18 @@ function keepInto<Stored extends object>(
  */
 function checkFires(
   schedule: Exclude<Schedule, { kind: 'at' }>,
-  { id, isOwnId, madeAt }: { readonly id: string; readonly isOwnId: boolean; readonly madeAt: number },
+  {
+    id,
+    hasExplicitId,
+    madeAt,
+  }: { readonly id: string; readonly hasExplicitId: boolean; readonly madeAt: number },
   prefix: string,
 ): void {
   const recurrence = recurrenceOf(schedule, id)
   if (recurrence.next(madeAt) !== undefined) return
-  if (isOwnId && isPast(recurrence, schedule, madeAt)) return
+  if (hasExplicitId && hasScheduleEnded(recurrence, schedule, madeAt)) return
   if (schedule.kind === 'cron' && schedule.isRrule) {
-    const why = isPast(recurrence, schedule, madeAt)
+    const why = hasScheduleEnded(recurrence, schedule, madeAt)
       ? 'all its occurrences are in the past'
       : 'no date matches all parts of the rule'
     throw invalid(
@@ -478,7 +488,7 @@ function policyOf(
       'this option to be false or omitted, because an at-most-once task is never retried',
     )
   }
-  const policy = keepInto({ ...profile, guarantee }, POLICY, task, prefix)
+  const policy = storeOptions({ ...profile, guarantee }, POLICY, task, prefix)
   if (schedule.kind === 'at' && task.overlap !== undefined)
     throw invalid(
       `${prefix}overlap`,
@@ -493,12 +503,12 @@ export function instantOf(value: Instant, tz: string | undefined, field: string)
   return readInstant(value, field, { tz })
 }
 
-function zone(tz: string, field: string): void {
-  inField(field, () => checkZone(tz))
+function checkZoneField(tz: string, field: string): void {
+  withFieldName(field, () => checkZone(tz))
 }
 
 /** Runs a parser, and attributes its errors to the user-facing `field`. */
-function inField(field: string, parse: () => unknown): void {
+function withFieldName(field: string, parse: () => unknown): void {
   try {
     parse()
   } catch (error) {
@@ -517,7 +527,7 @@ function payloadText(payload: unknown, prefix: string): string {
   }
   const { text } = json
   if (text.length <= PAYLOAD_BYTES_MAX / 3) return text
-  const bytes = bytesOf(text)
+  const bytes = utf8Length(text)
   if (bytes > PAYLOAD_BYTES_MAX) {
     const field = `${prefix}payload`
     const message = `${field} is ${bytes} bytes as JSON, but the maximum is ${PAYLOAD_BYTES_MAX}. Store large data elsewhere and pass a reference to it.`
@@ -527,7 +537,7 @@ function payloadText(payload: unknown, prefix: string): string {
 }
 
 /** Avoids Buffer, because the dashboard also validates tasks in the browser. */
-function bytesOf(text: string): number {
+function utf8Length(text: string): number {
   return new TextEncoder().encode(text).length
 }
 

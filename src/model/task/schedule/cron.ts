@@ -116,12 +116,12 @@ const expansions = new Map<string, readonly number[]>()
 
 /** Parses a cron pattern and caches the result. Throws INVALID if the pattern is malformed or never fires. */
 export function parseCron(pattern: string): CronPattern {
-  const known = patterns.get(pattern)
-  if (known !== undefined) return known
-  const made = read(pattern)
+  const cached = patterns.get(pattern)
+  if (cached !== undefined) return cached
+  const parsed = compilePattern(pattern)
   if (patterns.size >= PATTERN_CACHE_MAX) patterns.clear()
-  patterns.set(pattern, made)
-  return made
+  patterns.set(pattern, parsed)
+  return parsed
 }
 
 /** A parsed pattern. */
@@ -131,7 +131,7 @@ export class CronPattern {
    * True if the minute or hour field starts with `*`. At a daylight saving transition, cron treats such a pattern as an
    * interval and not as a fixed time of day (see schedule.ts).
    */
-  readonly byElapsedTime: boolean
+  readonly isIntervalLike: boolean
   /** True if the hour field starts with `*`. This determines the meaning of a stored `auto` daylight saving policy. */
   readonly everyHour: boolean
   readonly #sets: PatternSets
@@ -147,12 +147,12 @@ export class CronPattern {
   constructor(text: string, fields: readonly string[], sets: PatternSets) {
     this.text = text
     this.everyHour = isStar(fields[2])
-    this.byElapsedTime = this.everyHour || isStar(fields[1])
+    this.isIntervalLike = this.everyHour || isStar(fields[1])
     this.#sets = sets
     this.#eitherDay = !isStar(fields[3]) && !isStar(fields[5])
-    this.#nextSecond = nextTable(sets.seconds, 60)
-    this.#nextMinute = nextTable(sets.minutes, 60)
-    this.#nextHour = nextTable(sets.hours, 24)
+    this.#nextSecond = buildNextValueTable(sets.seconds, 60)
+    this.#nextMinute = buildNextValueTable(sets.minutes, 60)
+    this.#nextHour = buildNextValueTable(sets.hours, 24)
   }
 
   /** Returns the first matching local time at or after `local`. A match always exists within 40 years. */
@@ -175,7 +175,7 @@ export class CronPattern {
   #matchesDay(day: number): boolean {
     if (day < this.#monthStart || day >= this.#monthStart + this.#monthLength) {
       const { year, month } = civilFromDays(day)
-      this.#enter(year, month)
+      this.#loadMonth(year, month)
     }
     return ((this.#monthDays >>> (day - this.#monthStart)) & 1) === 1
   }
@@ -203,7 +203,7 @@ export class CronPattern {
     let { year, month, day } = civilFromDays(from)
     for (let step = 0; step <= SEARCH_MONTHS_MAX; step++) {
       if (this.#sets.months.has(month)) {
-        this.#enter(year, month)
+        this.#loadMonth(year, month)
         const rest = this.#monthDays >>> (day - 1)
         if (rest !== 0) return this.#monthStart + day - 1 + (31 - Math.clz32(rest & -rest))
       }
@@ -214,12 +214,12 @@ export class CronPattern {
     return undefined
   }
 
-  #enter(year: number, month: number): void {
+  #loadMonth(year: number, month: number): void {
     const start = daysFromCivil(year, month, 1)
     const length = daysFromCivil(year, month + 1, 1) - start
     let bits = 0
     for (let day = 1; day <= length; day++) {
-      if (this.#sets.months.has(month) && this.#fits(day, length, weekdayOf(start + day - 1)))
+      if (this.#sets.months.has(month) && this.#matchesDayFields(day, length, weekdayOf(start + day - 1)))
         bits |= 1 << (day - 1)
     }
     this.#monthStart = start
@@ -227,7 +227,7 @@ export class CronPattern {
     this.#monthDays = bits
   }
 
-  #fits(day: number, length: number, weekday: number): boolean {
+  #matchesDayFields(day: number, length: number, weekday: number): boolean {
     const sets = this.#sets
     const byDay =
       sets.days.has(day) ||
@@ -255,22 +255,23 @@ function isNearestWorkday(
   return weekday !== 0 && weekday !== 6 && has(day)
 }
 
-function read(pattern: string): CronPattern {
-  if (typeof pattern !== 'string') throw refused(String(pattern), 'is not a string', FORM)
+function compilePattern(pattern: string): CronPattern {
+  if (typeof pattern !== 'string') throw invalidCronError(String(pattern), 'is not a string', FORMAT_HINT)
   if (pattern.length > PATTERN_LENGTH_MAX) {
-    throw refused(pattern, `has ${pattern.length} characters`, `The limit is ${PATTERN_LENGTH_MAX}`)
+    throw invalidCronError(pattern, `has ${pattern.length} characters`, `The limit is ${PATTERN_LENGTH_MAX}`)
   }
-  const fields = fieldsOf(pattern)
+  const fields = splitFields(pattern)
   const sets = emptySets()
   for (const [i, field] of FIELDS.entries())
     for (const item of (fields[i] ?? '').split(',')) addItem(sets, pattern, field, item)
-  const made = new CronPattern(pattern, fields, sets)
-  if (!made.everFires) throw refused(pattern, 'never fires', 'None of the selected months has that day')
-  return made
+  const parsed = new CronPattern(pattern, fields, sets)
+  if (!parsed.everFires)
+    throw invalidCronError(pattern, 'never fires', 'None of the selected months has that day')
+  return parsed
 }
 
 /** Splits a pattern into six lowercase fields. Expands macros, and adds the seconds field if it is missing. */
-function fieldsOf(pattern: string): string[] {
+function splitFields(pattern: string): string[] {
   const text = pattern.trim()
   if (text.startsWith('@')) {
     const macro = CRON_MACROS.get(text.toLowerCase())
@@ -279,17 +280,21 @@ function fieldsOf(pattern: string): string[] {
       text.toLowerCase() === '@reboot'
         ? 'is not supported, because tasks are stored across restarts and are not tied to a process start'
         : 'is not a known macro'
-    throw refused(pattern, why, `Use one of ${[...CRON_MACROS.keys()].join(' ')}`)
+    throw invalidCronError(pattern, why, `Use one of ${[...CRON_MACROS.keys()].join(' ')}`)
   }
   const fields = text.toLowerCase().split(/\s+/)
-  if (text === '') throw refused(pattern, 'is empty', FORM)
+  if (text === '') throw invalidCronError(pattern, 'is empty', FORMAT_HINT)
   if (fields.length !== 5 && fields.length !== 6) {
-    throw refused(pattern, `has ${fields.length} field${fields.length === 1 ? '' : 's'}`, FORM)
+    throw invalidCronError(
+      pattern,
+      `has ${fields.length} field${fields.length === 1 ? '' : 's'}`,
+      FORMAT_HINT,
+    )
   }
   return fields.length === 5 ? ['0', ...fields] : fields
 }
 
-const FORM = 'Expected 5 fields (minute hour day-of-month month day-of-week), or 6 with seconds first'
+const FORMAT_HINT = 'Expected 5 fields (minute hour day-of-month month day-of-week), or 6 with seconds first'
 
 /**
  * Abbreviates month and weekday names to three letters. Patterns are stored this way so that every release can read
@@ -309,7 +314,7 @@ export function withShortNames(pattern: string): string {
 /** Adds the values of one list item to `sets`. */
 function addItem(sets: PatternSets, pattern: string, field: Field, item: string): void {
   const reject = (hint = hintFor(field, item)): never => {
-    throw refused(pattern, `has the ${field.name} '${item}'`, hint)
+    throw invalidCronError(pattern, `has the ${field.name} '${item}'`, hint)
   }
   const isDayField = field.set === 'days' || field.set === 'weekdays'
   const text = item === '?' && isDayField ? '*' : withShortNames(item).toLowerCase()
@@ -407,13 +412,13 @@ function isStar(field: string | undefined): boolean {
 /**
  * Builds a lookup table whose entry i is the smallest value >= i, or -1. An extra entry at index `size` is always -1.
  */
-function nextTable(values: ReadonlySet<number>, size: number): Int8Array {
+function buildNextValueTable(values: ReadonlySet<number>, size: number): Int8Array {
   const table = new Int8Array(size + 1).fill(-1)
   for (let i = size - 1; i >= 0; i--) table[i] = values.has(i) ? i : (table[i + 1] ?? -1)
   return table
 }
 
-function refused(pattern: string, why: string, hint: string): CarillonError {
+function invalidCronError(pattern: string, why: string, hint: string): CarillonError {
   const shown = pattern.length > 80 ? `${pattern.slice(0, 77)}...` : pattern
   return new CarillonError('INVALID', `cron '${shown}' ${why}. ${hint}.`, { field: 'cron' })
 }

@@ -12,9 +12,9 @@ import { CarillonError } from '../../../errors.ts'
 /** A length of time: a number of milliseconds, or a string such as `'500ms'`, `'10m'`, `'1h30m'`, `'3 weeks'` or `'PT10M'` (ISO 8601). */
 export type Duration = string | number
 
-const ALLOWED =
+const FORMAT_HINT =
   "Expected a duration like '500ms', '10m', '1h30m', '2d', '3 weeks' or 'PT10M' (ISO 8601), or milliseconds from 0"
-const CALENDAR = 'Months and years have no fixed length. Use days, or a cron pattern for a schedule'
+const CALENDAR_UNIT_HINT = 'Months and years have no fixed length. Use days, or a cron pattern for a schedule'
 
 const TEXT_LENGTH_MAX = 64
 const UNITS_MS = [604_800_000, 86_400_000, 3_600_000, 60_000, 1000, 1]
@@ -29,13 +29,13 @@ const UNITS = [
 const NUMBER = '(\\d+(?:\\.\\d+)?|\\.\\d+)'
 const SHORT = new RegExp(`^${UNITS.map(unit => `(?:${NUMBER}(?:${unit}))?`).join('')}$`, 'i')
 /** Matches the comma or "and" between two parts, as in '1 hour and 30 minutes'. */
-const JOINTS = /(?<=[a-z])(?: *, *| +and +)(?=[\d.])/gi
+const SEPARATORS = /(?<=[a-z])(?: *, *| +and +)(?=[\d.])/gi
 /** Matches two numbers without a unit between them. A thousands separator, as in '10 000 ms', does not match. */
 const TWO_NUMBERS = /\d +(?!\d{3}(?!\d))\d/
 /** A number in an ISO 8601 duration, where the decimal separator may be a comma. */
-const PART = '(\\d+(?:[.,]\\d+)?)'
+const ISO_NUMBER = '(\\d+(?:[.,]\\d+)?)'
 const ISO = new RegExp(
-  `^P(?:${PART}W)?(?:${PART}D)?(?:T(?=\\d)(?:${PART}H)?(?:${PART}M)?(?:${PART}S)?)?$`,
+  `^P(?:${ISO_NUMBER}W)?(?:${ISO_NUMBER}D)?(?:T(?=\\d)(?:${ISO_NUMBER}H)?(?:${ISO_NUMBER}M)?(?:${ISO_NUMBER}S)?)?$`,
   'i',
 )
 const ISO_CALENDAR = /^P(?:[\d.,]+[WD])*[\d.,]+[YM]/i
@@ -46,21 +46,21 @@ const MINUTES_OR_MONTHS = /\d *M(?![A-Za-z])/
 export function parseDuration(value: string | number, field: string): number {
   const ms = Math.round(typeof value === 'number' ? value : fromText(value, field))
   if (Number.isSafeInteger(ms) && ms >= 0) return Math.abs(ms) // Turns -0 into 0.
-  throw refused(value, field, ALLOWED)
+  throw invalidDurationError(value, field, FORMAT_HINT)
 }
 
 /** Caches parsed strings, because applications reuse the same few durations. */
-const known = new Map<unknown, number>()
-const KNOWN_MAX = 1000
+const cache = new Map<unknown, number>()
+const CACHE_ENTRIES_MAX = 1000
 
 /** Returns NaN for an invalid duration, or throws if there is a more specific error message. */
 function fromText(value: unknown, field: string): number {
-  const before = known.get(value)
-  if (before !== undefined) return before
+  const cached = cache.get(value)
+  if (cached !== undefined) return cached
   const ms = readText(value, field)
   if (Number.isNaN(ms)) return ms
-  if (known.size >= KNOWN_MAX) known.clear()
-  known.set(value, ms)
+  if (cache.size >= CACHE_ENTRIES_MAX) cache.clear()
+  cache.set(value, ms)
   return ms
 }
 
@@ -70,13 +70,22 @@ function readText(value: unknown, field: string): number {
   const text = value.trim().replace(/\s/g, ' ')
   const iso = ISO.exec(text)
   if (iso !== null) return sumOf(iso)
-  if (ISO_CALENDAR.test(text) || SHORT_CALENDAR.test(text)) throw refused(value, field, CALENDAR)
+  if (ISO_CALENDAR.test(text) || SHORT_CALENDAR.test(text))
+    throw invalidDurationError(value, field, CALENDAR_UNIT_HINT)
   if (/^\d+(?:\.\d+)?$/.test(text))
-    throw refused(value, field, `The value has no unit. Did you mean '${text}ms' or '${text}s'? ${ALLOWED}`)
+    throw invalidDurationError(
+      value,
+      field,
+      `The value has no unit. Did you mean '${text}ms' or '${text}s'? ${FORMAT_HINT}`,
+    )
   if (MINUTES_OR_MONTHS.test(text))
-    throw refused(value, field, `M may be minutes or months, so write m for minutes. ${ALLOWED}`)
+    throw invalidDurationError(
+      value,
+      field,
+      `M may be minutes or months, so write m for minutes. ${FORMAT_HINT}`,
+    )
   if (TWO_NUMBERS.test(text)) return Number.NaN
-  return sumOf(SHORT.exec(text.replace(JOINTS, '').replaceAll(' ', '')))
+  return sumOf(SHORT.exec(text.replace(SEPARATORS, '').replaceAll(' ', '')))
 }
 
 /** Adds up the captured numbers, one per unit. In ISO 8601, only the smallest unit may have a fraction. */
@@ -89,11 +98,11 @@ function sumOf(match: RegExpExecArray | null): number {
   return UNITS_MS.reduce((sum, unit, i) => sum + unit * Number((parts[i] ?? '0').replace(',', '.')), 0)
 }
 
-function refused(value: unknown, field: string, allowed: string): CarillonError {
-  return new CarillonError('INVALID', `${field} is ${shown(value)}. ${allowed}.`, { field })
+function invalidDurationError(value: unknown, field: string, allowed: string): CarillonError {
+  return new CarillonError('INVALID', `${field} is ${describeValue(value)}. ${allowed}.`, { field })
 }
 
-function shown(value: unknown): string {
+function describeValue(value: unknown): string {
   if (typeof value === 'string') {
     return value.length <= TEXT_LENGTH_MAX ? `'${value}'` : `'${value.slice(0, TEXT_LENGTH_MAX)}...'`
   }
@@ -101,7 +110,7 @@ function shown(value: unknown): string {
   return typeof value === 'function' ? 'a function' : String(value)
 }
 
-export const WRITTEN_UNITS = [
+export const DURATION_UNITS = [
   ['d', 86_400_000],
   ['h', 3_600_000],
   ['m', 60_000],
@@ -109,10 +118,10 @@ export const WRITTEN_UNITS = [
 ] as const
 
 /** Formats a duration exactly, such as '1h30m', in a form that `parseDuration` accepts. */
-export function exactLength(ms: number): string {
+export function formatExactDuration(ms: number): string {
   let rest = Math.round(ms)
   let text = ''
-  for (const [name, unit] of WRITTEN_UNITS) {
+  for (const [name, unit] of DURATION_UNITS) {
     const count = Math.floor(rest / unit)
     rest -= count * unit
     if (count > 0) text += `${count}${name}`
@@ -121,7 +130,7 @@ export function exactLength(ms: number): string {
 }
 
 /** Formats an approximate duration for messages, such as '10 min'. */
-export function roughLength(ms: number): string {
+export function formatRoughDuration(ms: number): string {
   if (ms < 1000) return `${Math.round(ms)} ms`
   if (ms < 120_000) return `${Math.round(ms / 1000)} s`
   if (ms < 7_200_000) return `${Math.round(ms / 60_000)} min`

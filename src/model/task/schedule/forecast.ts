@@ -6,22 +6,22 @@
 import type { TaskView } from '../views.ts'
 import { isWhen } from '../when.ts'
 import type { CalendarsByName } from './calendars/calendar.ts'
-import { foreseenRecurrence, stableJitter } from './recurrence.ts'
+import { forecastRecurrence, stableJitter } from './recurrence.ts'
 import type { Schedule } from './schedule.ts'
 
 export const MINUTE_MS = 60_000
-export const MINUTES = 1440
+export const FORECAST_MINUTES = 1440
 /** A minute with fewer runs than this never counts as a herd. */
 const HERD_MIN = 20
 /** A herd has at least this multiple of the median runs per minute. */
-const HERD_TIMES = 4
+const HERD_FACTOR = 4
 /** Maximum number of handlers that are counted separately. All further handlers share one array of counts. */
 const NAMES_MAX = 500
-export const OTHERS = 'other handlers'
+export const OTHER_HANDLERS = 'other handlers'
 
 type Recurring = Exclude<Schedule, { kind: 'at' }>
 
-export type Foreseen = Pick<TaskView, 'id' | 'name' | 'schedule' | 'state' | 'nextAt' | 'occurrences'>
+export type ForecastTask = Pick<TaskView, 'id' | 'name' | 'schedule' | 'state' | 'nextAt' | 'occurrences'>
 
 export interface Herd {
   readonly key: string
@@ -36,10 +36,10 @@ export interface Herd {
 
 export class Forecast {
   readonly from: number
-  readonly counts = new Float64Array(MINUTES)
+  readonly counts = new Float64Array(FORECAST_MINUTES)
   readonly #byName = new Map<string, Float64Array>()
   /** Cached [minute, count] pairs per schedule, because many tasks share the same schedule. */
-  readonly #known = new Map<string, readonly (readonly [number, number])[]>()
+  readonly #countsBySchedule = new Map<string, readonly (readonly [number, number])[]>()
   readonly #calendars: () => CalendarsByName
 
   /** `calendars` is called while tasks are added, so it can return calendars that were loaded later. */
@@ -48,13 +48,13 @@ export class Forecast {
     this.from = Math.floor(now / MINUTE_MS) * MINUTE_MS
   }
 
-  add(task: Foreseen): void {
+  add(task: ForecastTask): void {
     const { name, nextAt, state } = task
     if (nextAt === null || state === 'paused') return
-    const key = this.#byName.has(name) || this.#byName.size < NAMES_MAX ? name : OTHERS
+    const key = this.#byName.has(name) || this.#byName.size < NAMES_MAX ? name : OTHER_HANDLERS
     let own = this.#byName.get(key)
     if (own === undefined) {
-      own = new Float64Array(MINUTES)
+      own = new Float64Array(FORECAST_MINUTES)
       this.#byName.set(key, own)
     }
     for (const [minute, count] of this.#minutesOf(task, nextAt)) {
@@ -68,8 +68,8 @@ export class Forecast {
   }
 
   /** The median number of runs per minute. */
-  get usual(): number {
-    return this.counts.toSorted()[MINUTES / 2] ?? 0
+  get median(): number {
+    return this.counts.toSorted()[FORECAST_MINUTES / 2] ?? 0
   }
 
   names(): readonly { readonly name: string; readonly total: number; readonly most: number }[] {
@@ -85,10 +85,10 @@ export class Forecast {
 
   /** Returns the herds, largest first. Minutes with the same main handler and a similar size are grouped together. */
   herds(): readonly Herd[] {
-    const least = Math.max(HERD_MIN, this.usual * HERD_TIMES)
+    const threshold = Math.max(HERD_MIN, this.median * HERD_FACTOR)
     const found = new Map<string, { name: string; at: number[]; count: number; own: number }>()
     for (const [minute, count] of this.counts.entries()) {
-      if (count < least) continue
+      if (count < threshold) continue
       let [name, own] = ['', 0]
       for (const [each, counts] of this.#byName)
         if ((counts[minute] as number) > own) [name, own] = [each, counts[minute] as number]
@@ -102,26 +102,26 @@ export class Forecast {
   }
 
   #minutesOf(
-    { id, schedule, occurrences }: Foreseen,
+    { id, schedule, occurrences }: ForecastTask,
     nextAt: number,
   ): readonly (readonly [number, number])[] {
     const first = Math.max(0, Math.floor((nextAt - this.from) / MINUTE_MS))
-    if (first >= MINUTES || isWhen(schedule)) return []
+    if (first >= FORECAST_MINUTES || isWhen(schedule)) return []
     if (schedule.kind === 'at') return [[first, 1]]
-    const isOwn = (schedule.jitterMs ?? 0) > 0 || schedule.max !== undefined
+    const isTaskSpecific = (schedule.jitterMs ?? 0) > 0 || schedule.max !== undefined
     const left = (schedule.max ?? Number.POSITIVE_INFINITY) - occurrences
-    if (isOwn) return this.#count(schedule, id, nextAt, left)
+    if (isTaskSpecific) return this.#countPerMinute(schedule, id, nextAt, left)
     const key = `${JSON.stringify(schedule)} ${nextAt}`
-    const known = this.#known.get(key)
+    const known = this.#countsBySchedule.get(key)
     if (known !== undefined) return known
-    const counted = this.#count(schedule, id, nextAt, left)
-    this.#known.set(key, counted)
+    const counted = this.#countPerMinute(schedule, id, nextAt, left)
+    this.#countsBySchedule.set(key, counted)
     return counted
   }
 
   /** Counts a schedule's runs per minute, starting with the task's stored next occurrence. */
-  #count(schedule: Recurring, id: string, nextAt: number, left: number): [number, number][] {
-    const to = this.from + MINUTES * MINUTE_MS
+  #countPerMinute(schedule: Recurring, id: string, nextAt: number, left: number): [number, number][] {
+    const to = this.from + FORECAST_MINUTES * MINUTE_MS
     const minutes = new Map<number, number>()
     const put = (at: number, count: number): void => {
       const minute = Math.max(0, Math.floor((at - this.from) / MINUTE_MS))
@@ -140,7 +140,7 @@ export class Forecast {
       }
       return [...minutes]
     }
-    const recurrence = foreseenRecurrence(schedule, id, this.#calendars())
+    const recurrence = forecastRecurrence(schedule, id, this.#calendars())
     let at: number | undefined = nextAt
     for (let i = 0; at !== undefined && at < to && i < left; i++) {
       put(at, 1)
@@ -155,10 +155,10 @@ const SPREADS_MS = [1, 5, 10, 15, 30, 60].map(minutes => minutes * MINUTE_MS)
 /**
  * Suggests a jitter that spreads a herd to about twice the median load, but at most half the gap between its minutes.
  */
-export function spreadFor({ at, own }: Herd, usual: number): number {
+export function suggestedJitterMs({ at, own }: Herd, median: number): number {
   const apart = at.length < 2 ? 120 * MINUTE_MS : (at[1] as number) - (at[0] as number)
   const fitting = SPREADS_MS.filter(ms => ms <= Math.max(MINUTE_MS, apart / 2))
-  const enough = (own / Math.max(HERD_MIN / 2, usual)) * MINUTE_MS
+  const enough = (own / Math.max(HERD_MIN / 2, median)) * MINUTE_MS
   return fitting.find(ms => ms >= enough) ?? fitting.at(-1) ?? MINUTE_MS
 }
 
@@ -171,6 +171,6 @@ export function isInHerd(
   if (schedule.kind === 'at' || isWhen(schedule) || state === 'paused' || nextAt === null) return false
   if ((schedule.jitterMs ?? 0) > 0 || (schedule.kind === 'every' && schedule.from === 'completion'))
     return false
-  const at = nextAt >= minute ? nextAt : foreseenRecurrence(schedule, id, calendars).next(minute - 1)
+  const at = nextAt >= minute ? nextAt : forecastRecurrence(schedule, id, calendars).next(minute - 1)
   return at !== undefined && at >= minute && at < minute + MINUTE_MS
 }

@@ -57,14 +57,14 @@ export interface InstantContext {
 export function readInstant(value: Instant, field: string, context: InstantContext = {}): number {
   if (typeof value === 'string') return fromText(value, field, context.tz)
   const at = typeof value === 'number' ? value : value instanceof Date ? value.getTime() : Number.NaN
-  const unit = otherUnit(at, context)
-  if (unit !== undefined) throw wrongUnit(value, at, unit, field)
-  if (!Number.isFinite(at) || Math.abs(at) > INSTANT_MAX) throw refused(value, field)
+  const unit = detectWrongUnit(at, context)
+  if (unit !== undefined) throw wrongUnitError(value, at, unit, field)
+  if (!Number.isFinite(at) || Math.abs(at) > INSTANT_MAX) throw invalidTimestampError(value, field)
   return Math.round(at)
 }
 
 /** Reads the inclusive end of a period. A date without a time means the last millisecond of that day. Throws INVALID. */
-export function readLastInstant(value: Instant, field: string, context: InstantContext = {}): number {
+export function readInclusiveEnd(value: Instant, field: string, context: InstantContext = {}): number {
   const at = readInstant(value, field, context)
   return isDateOnly(value) ? endOfDay(at, context.tz ?? 'UTC') : at
 }
@@ -81,11 +81,11 @@ export function endOfDay(at: number, tz: string): number {
 
 /** Returns true if the string is a valid date or time with neither a UTC offset nor a time zone. */
 export function isLocalTime(text: string): boolean {
-  const read = text.length > TEXT_LENGTH_MAX ? undefined : fieldsOf(text.trim())
+  const read = text.length > TEXT_LENGTH_MAX ? undefined : parseFields(text.trim())
   return read !== undefined && read.offsetMs === undefined && read.zone === undefined
 }
 
-function otherUnit(
+function detectWrongUnit(
   at: number,
   { now, phaseOfMs = 0 }: InstantContext,
 ): (typeof OTHER_UNITS)[number] | undefined {
@@ -96,24 +96,26 @@ function otherUnit(
   return OTHER_UNITS.find(({ from, to }) => at >= from && at < to)
 }
 
-function wrongUnit(
+function wrongUnitError(
   value: Instant,
   at: number,
   { name, ms }: (typeof OTHER_UNITS)[number],
   field: string,
 ): CarillonError {
-  const right = Math.round(at * ms)
+  const correctedMs = Math.round(at * ms)
   const [shown, write] =
-    typeof value === 'number' ? [String(at), `${right}`] : [`new Date(${at})`, `new Date(${right})`]
+    typeof value === 'number'
+      ? [String(at), `${correctedMs}`]
+      : [`new Date(${at})`, `new Date(${correctedMs})`]
   return new CarillonError(
     'INVALID',
-    `${field} is ${shown}, which looks like Unix ${name}. Write it in milliseconds: ${write} (${new Date(right).toISOString()}).`,
+    `${field} is ${shown}, which looks like Unix ${name}. Write it in milliseconds: ${write} (${new Date(correctedMs).toISOString()}).`,
     { field },
   )
 }
 
 /** Explains why a well-formed date such as 2030-02-30 does not exist. Returns undefined for any other input. */
-export function noSuchDay(text: string): string | undefined {
+export function nonexistentDateReason(text: string): string | undefined {
   const [, year, month, day] = /^(\d{4})-?(\d{2})-?(\d{2})(?!\d)/.exec(text.trim())?.map(Number) ?? []
   if (year === undefined || month === undefined || day === undefined) return undefined
   if (month < 1 || month > 12) return `there is no month ${month}`
@@ -122,27 +124,31 @@ export function noSuchDay(text: string): string | undefined {
   return `there is no such day (${text.trim().slice(0, 4)}-${String(month).padStart(2, '0')} has ${last} days)`
 }
 
-function refused(value: unknown, field: string): CarillonError {
-  const why = typeof value === 'string' ? noSuchDay(value) : undefined
+function invalidTimestampError(value: unknown, field: string): CarillonError {
+  const why = typeof value === 'string' ? nonexistentDateReason(value) : undefined
   if (why !== undefined) return invalid(field, value, `${ALLOWED}, but ${why}`)
   const object = (typeof value === 'object' && value !== null ? value : {}) as Record<string, unknown>
-  const way = ['toDate', 'toJSDate'].find(name => typeof object[name] === 'function')
-  if (way !== undefined) return invalid(field, value, `a Date. Convert the value with .${way}()`)
+  const converter = ['toDate', 'toJSDate'].find(name => typeof object[name] === 'function')
+  if (converter !== undefined) return invalid(field, value, `a Date. Convert the value with .${converter}()`)
   if (typeof object.epochMilliseconds === 'number')
     return invalid(field, value, "epoch milliseconds. Pass the value's .epochMilliseconds")
   return invalid(field, value, ALLOWED)
 }
 
 function fromText(value: string, field: string, tz: string | undefined): number {
-  if (value.length > TEXT_LENGTH_MAX) throw refused(value, field)
+  if (value.length > TEXT_LENGTH_MAX) throw invalidTimestampError(value, field)
   const text = value.trim()
   const number = /^\d{9,}$/.test(text) ? Number(text) : undefined
   if (number !== undefined) {
-    const right = Math.round(number * (otherUnit(number, {})?.ms ?? 1))
-    throw invalid(field, value, `a number instead of a string of digits: ${right} (${isoOf(right)})`)
+    const correctedMs = Math.round(number * (detectWrongUnit(number, {})?.ms ?? 1))
+    throw invalid(
+      field,
+      value,
+      `a number instead of a string of digits: ${correctedMs} (${isoOf(correctedMs)})`,
+    )
   }
-  const read = fieldsOf(text)
-  if (read === undefined) throw refused(value, field)
+  const read = parseFields(text)
+  if (read === undefined) throw invalidTimestampError(value, field)
   const { year, month, day, hour, minute, second, ms, offsetMs, zone } = read
   if (zone !== undefined && !isZone(zone))
     throw invalid(field, value, `${ALLOWED}. ${zone} is not an IANA time zone`)
@@ -153,16 +159,16 @@ function fromText(value: string, field: string, tz: string | undefined): number 
       throw invalid(field, value, `the UTC offset that ${zone} has at that time`)
     return at
   }
-  const place = zone ?? tz
+  const timeZone = zone ?? tz
   // Hour 24 is accepted only with an offset, which shows that a program wrote it.
-  if (hour === 24) throw refused(value, field)
-  if (place === undefined)
+  if (hour === 24) throw invalidTimestampError(value, field)
+  if (timeZone === undefined)
     throw invalid(
       field,
       value,
       "a time with a UTC offset, like '2030-01-31T09:00:00Z'. A date or a local time needs tz, such as tz: 'UTC'",
     )
-  return instantOfLocal(place, year, month, day, hour, minute, second, ms)
+  return instantOfLocal(timeZone, year, month, day, hour, minute, second, ms)
 }
 
 function isoOf(at: number): string {
@@ -195,11 +201,11 @@ const ISO = new RegExp(
 const BASIC = /^(\d{4})(\d{2})(\d{2})T(\d{2})(\d{2})(\d{2})(?=\D|$)/i
 
 /** Splits a date string into its fields. Returns undefined if the string is malformed or the date does not exist. */
-function fieldsOf(text: string): Fields | undefined {
+function parseFields(text: string): Fields | undefined {
   const iso = ISO.exec(text.replace(BASIC, '$1-$2-$3T$4:$5:$6'))
-  if (iso === null) return englishFields(text)
+  if (iso === null) return parseEnglishDate(text)
   const [, year, month, day, hour, minute, second, fraction, offset, zone] = iso
-  return checked({
+  return validateFields({
     ...{ year: Number(year), month: Number(month), day: Number(day) },
     ...timeOf(hour, minute, second, fraction),
     offsetMs: offset === undefined ? undefined : offsetOf(offset),
@@ -231,12 +237,12 @@ function offsetOf(text: string): number {
   return text.startsWith('-') ? -size || 0 : size
 }
 
-function checked(fields: Fields): Fields | undefined {
+function validateFields(fields: Fields): Fields | undefined {
   const { year, month, day, hour, minute, second, ms, offsetMs } = fields
   const date = civilFromDays(daysFromCivil(year, month, day))
   const isEnd = hour === 24 && minute + second + ms === 0
-  const isThere = date.day === day && date.month === month && date.year === year
-  if (!isThere || !(hour <= 23 || isEnd) || minute > 59 || second > 59 || Number.isNaN(offsetMs))
+  const dateExists = date.day === day && date.month === month && date.year === year
+  if (!dateExists || !(hour <= 23 || isEnd) || minute > 59 || second > 59 || Number.isNaN(offsetMs))
     return undefined
   return fields
 }
@@ -250,7 +256,7 @@ const WORD_OFFSET = /^(?:Z|UTC|GMT|(?:UTC|GMT)?[+-]\d{4})$/i
  * Parses English dates such as 'Thu, 31 Jan 2030 09:00:00 GMT', 'Thu Jan 31 09:00:00 2030 +0000' and the output of
  * `Date.toString()`. Each word is recognized independently, so the order does not matter.
  */
-function englishFields(text: string): Fields | undefined {
+function parseEnglishDate(text: string): Fields | undefined {
   const words = text.replace(/ *\([^()]*\)$/, '').split(/,? +/)
   const take = (fits: (word: string) => boolean): string | undefined => {
     const at = words.findIndex(fits)
@@ -275,7 +281,7 @@ function englishFields(text: string): Fields | undefined {
     weekday !== undefined &&
     weekdayOf(daysFromCivil(date.year, date.month, date.day)) !== DAYS.indexOf(weekday.toLowerCase())
   if (isOtherDay) return undefined
-  return checked({
+  return validateFields({
     ...date,
     ...timeOf(...(WORD_TIME.exec(time) ?? []).slice(1)),
     offsetMs: offset === undefined ? undefined : offsetOf(offset.replace(/^(?:UTC|GMT)(?=[+-])/i, '')),

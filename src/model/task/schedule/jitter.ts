@@ -3,18 +3,18 @@
  * is the nominal time plus the task's jitter. Records and skips store due times, as every release expects.
  */
 
-import type { Exceptions } from './calendars/exceptions.ts'
+import type { ScheduleExceptions } from './calendars/exceptions.ts'
 import { stableJitter } from './recurrence.ts'
 import type { Recurrence, Schedule } from './schedule.ts'
 
 export class Jitter {
   /** The task's jitter. It is 0 for one-off tasks and `from: 'completion'` intervals, which have no nominal times. */
   readonly delayMs: number
-  readonly #exceptions: Exceptions | undefined
+  readonly #exceptions: ScheduleExceptions | undefined
 
   constructor(
     { id, schedule }: { readonly id: string; readonly schedule: Schedule },
-    exceptions?: Exceptions,
+    exceptions?: ScheduleExceptions,
   ) {
     const hasPattern = schedule.kind === 'cron' || (schedule.kind === 'every' && schedule.from === 'phase')
     this.delayMs = hasPattern ? stableJitter(id, schedule.jitterMs ?? 0) : 0

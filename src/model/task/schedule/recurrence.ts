@@ -16,24 +16,24 @@
 
 import { invariant } from '../../../errors.ts'
 import { optionHint } from '../options/hints.ts'
-import { invalid, unknownName, unknownNames } from '../options/invalid-input.ts'
+import { invalid, unknownOptionError, unknownOptionsError } from '../options/invalid-input.ts'
 import type { Instant, TaskOptions } from '../options/options.ts'
-import { byName, type CalendarsByName, type CalendarView } from './calendars/calendar.ts'
-import { Exceptions } from './calendars/exceptions.ts'
-import { keptCalendars, missingCalendar } from './calendars/names.ts'
+import { type CalendarsByName, type CalendarView, indexCalendars } from './calendars/calendar.ts'
+import { ScheduleExceptions } from './calendars/exceptions.ts'
+import { missingCalendar, parseCalendarOptions } from './calendars/names.ts'
 import { parseCron } from './cron.ts'
 import { checkCron, parseInterval } from './cron-advice.ts'
-import { type InstantContext, isDateOnly, isLocalTime, readInstant, readLastInstant } from './instant.ts'
-import { keptRrule, RuleSet, ruleSetOf } from './rrule/rule-set.ts'
+import { type InstantContext, isDateOnly, isLocalTime, readInclusiveEnd, readInstant } from './instant.ts'
+import { normalizeRrule, RuleSet, ruleSetOf } from './rrule/rule-set.ts'
 import {
   type CronSchedule,
   calendarsOf,
   type DstPolicy,
   type EverySchedule,
-  keptDst,
   type Recurrence,
   type Recurring,
   type RecurringSchedule,
+  storedDstPolicy,
 } from './schedule.ts'
 import {
   checkZone,
@@ -41,8 +41,8 @@ import {
   INSTANT_MAX,
   INSTANT_MIN,
   OFFSET_MAX_MS,
+  type ZoneLookup,
   type ZoneRules,
-  type Zones,
   zoneOf,
 } from './zone.ts'
 
@@ -118,8 +118,12 @@ export type OccurrenceSpec = CronOccurrences | RruleOccurrences | EveryOccurrenc
  * Returns a schedule's recurrence, ignoring calendars and skips. `taskId` determines the jitter. The call is cheap,
  * because patterns and zones are cached.
  */
-export function recurrenceOf(schedule: RecurringSchedule, taskId: string, zones: Zones = zoneOf): Recurrence {
-  const base = schedule.kind === 'every' ? everySteps(schedule) : localSteps(schedule, zones)
+export function recurrenceOf(
+  schedule: RecurringSchedule,
+  taskId: string,
+  zones: ZoneLookup = zoneOf,
+): Recurrence {
+  const base = schedule.kind === 'every' ? intervalStepper(schedule) : localTimeStepper(schedule, zones)
   // With `from: 'completion'`, `after` is the end time of a run, so it contains no jitter to subtract.
   const afterCompletion = schedule.kind === 'every' && schedule.from === 'completion'
   const jitter = stableJitter(taskId, schedule.jitterMs ?? 0)
@@ -136,29 +140,33 @@ export function recurrenceOf(schedule: RecurringSchedule, taskId: string, zones:
 }
 
 /** Returns a schedule's recurrence with calendars and skips applied. Throws INVALID if a calendar is missing. */
-export function recurrenceWith(
+export function recurrenceWithExceptions(
   schedule: RecurringSchedule,
   taskId: string,
   calendars: CalendarsByName,
 ): Recurrence {
-  const own = recurrenceOf(schedule, taskId)
-  if (schedule.skips === undefined && calendarsOf(schedule).length === 0) return own
-  return new Exceptions(schedule, own, calendars).recurrence()
+  const base = recurrenceOf(schedule, taskId)
+  if (schedule.skips === undefined && calendarsOf(schedule).length === 0) return base
+  return new ScheduleExceptions(schedule, base, calendars).recurrence()
 }
 
 /** Like `recurrenceWithExceptions`, but yields no occurrences instead of throwing if a calendar is missing. */
-export function foreseenRecurrence(
+export function forecastRecurrence(
   schedule: RecurringSchedule,
   taskId: string,
   calendars: CalendarsByName,
 ): Recurrence {
   return missingCalendar(schedule, calendars) === undefined
-    ? recurrenceWith(schedule, taskId, calendars)
+    ? recurrenceWithExceptions(schedule, taskId, calendars)
     : { next: () => undefined }
 }
 
 /** Returns true if the schedule had occurrences, but its `end` or its RRULE allows none after `after`. */
-export function isPast(recurrence: Recurrence, schedule: RecurringSchedule, after: number): boolean {
+export function hasScheduleEnded(
+  recurrence: Recurrence,
+  schedule: RecurringSchedule,
+  after: number,
+): boolean {
   return (
     (schedule.end !== undefined || 'isRrule' in schedule) &&
     recurrence.next(after) === undefined &&
@@ -183,8 +191,9 @@ export function occurrences(
 ): number[] {
   if (typeof options !== 'object' || options === null)
     throw invalid('options', options, 'an object { from, count }')
-  const wrong = Object.keys(options).find(name => !['from', 'count', 'calendars'].includes(name))
-  if (wrong !== undefined) throw unknownName(wrong, wrong, ['from', 'count', 'calendars'])
+  const unknownKey = Object.keys(options).find(name => !['from', 'count', 'calendars'].includes(name))
+  if (unknownKey !== undefined)
+    throw unknownOptionError(unknownKey, unknownKey, ['from', 'count', 'calendars'])
   const { count, calendars } = options
   if (!Number.isInteger(count) || count < 1 || count > COUNT_MAX) {
     throw invalid('count', count, `an integer from 1 to ${COUNT_MAX}`)
@@ -192,15 +201,15 @@ export function occurrences(
   // Round down, because rounding up would exclude an occurrence at the next millisecond.
   const from = typeof options.from === 'number' ? Math.floor(options.from) : instantOf(options.from, 'from')
   instantOf(from, 'from')
-  const written = scheduleOf(schedule, from)
-  if (!Array.isArray(calendars ?? []) || (calendars === undefined && calendarsOf(written).length > 0))
+  const stored = scheduleOf(schedule, from)
+  if (!Array.isArray(calendars ?? []) || (calendars === undefined && calendarsOf(stored).length > 0))
     throw invalid(
       'calendars',
       calendars,
       'the calendars that the schedule uses, as returned by node.calendars.list()',
     )
-  const recurrence = recurrenceWith(written, '', byName(calendars ?? []))
-  const left = (written.max ?? count) - firedBefore(written, recurrence, from)
+  const recurrence = recurrenceWithExceptions(stored, '', indexCalendars(calendars ?? []))
+  const left = (stored.max ?? count) - countOccurrencesBefore(stored, recurrence, from)
   const list: number[] = []
   let last: number | undefined = from
   while (list.length < Math.min(count, left)) {
@@ -226,9 +235,9 @@ export function stableJitter(taskId: string, jitterMs: number): number {
 }
 
 /** Returns the first occurrence after the given time, or Infinity if there is none. */
-type Steps = (after: number) => number
+type NextOccurrence = (after: number) => number
 
-function everySteps({ everyMs, from, anchor }: EverySchedule): Steps {
+function intervalStepper({ everyMs, from, anchor }: EverySchedule): NextOccurrence {
   invariant(everyMs >= 1, 'an interval is at least 1 ms')
   if (from === 'completion') return after => after + everyMs
   return after => anchor + (Math.floor((after - anchor) / everyMs) + 1) * everyMs
@@ -247,17 +256,17 @@ export function localPatternOf(schedule: CronSchedule): LocalPattern {
     : parseCron(schedule.pattern)
 }
 
-function localSteps(schedule: CronSchedule, zones: Zones): Steps {
+function localTimeStepper(schedule: CronSchedule, zones: ZoneLookup): NextOccurrence {
   const { tz, dst } = schedule
   const pattern = localPatternOf(schedule)
   const zone = zones(tz)
   const shift = dst.gap === 'auto' ? !pattern.everyHour : dst.gap === 'shift'
   const overlap = dst.overlap !== 'auto' ? dst.overlap : pattern.everyHour ? 'both' : 'first'
-  const steps: Steps = after => nextInstant(pattern, zone, shift, overlap, after)
+  const steps: NextOccurrence = after => nextOccurrenceInZone(pattern, zone, shift, overlap, after)
   return pattern instanceof RuleSet ? after => pattern.next(after, steps) : steps
 }
 
-function nextInstant(
+function nextOccurrenceInZone(
   pattern: LocalPattern,
   zone: ZoneRules,
   shift: boolean,
@@ -290,7 +299,7 @@ function nextInstant(
 }
 
 /** The number of occurrences from `start` to `from` that count against `max`. */
-function firedBefore(schedule: RecurringSchedule, recurrence: Recurrence, from: number): number {
+function countOccurrencesBefore(schedule: RecurringSchedule, recurrence: Recurrence, from: number): number {
   const { start, max } = schedule
   if (start === undefined || max === undefined || from < start) return 0
   if (schedule.kind === 'every' && calendarsOf(schedule).length === 0) {
@@ -325,24 +334,24 @@ export function scheduleOf(spec: OccurrenceSpec, from: number): RecurringSchedul
   if (max !== undefined && !(Number.isInteger(max) && max >= 1))
     throw invalid('max', max, 'an integer of at least 1')
   if (tz !== undefined) checkZone(tz)
-  const calendars = keptCalendars(spec, '')
+  const calendars = parseCalendarOptions(spec, '')
   const bounds = (context: InstantContext): Recurring => ({
     ...(start === undefined ? {} : { start: instantOf(start, 'start', context) }),
-    ...(end === undefined ? {} : { end: instantOf(end, 'end', { tz: context.tz }, readLastInstant) }),
+    ...(end === undefined ? {} : { end: instantOf(end, 'end', { tz: context.tz }, readInclusiveEnd) }),
     ...(max === undefined ? {} : { max }),
     ...calendars,
   })
   if (rrule !== undefined) {
     if ((cron ?? every) !== undefined) throw invalid('rrule', rrule, 'only one of cron, rrule and every')
-    const kept = keptRrule(rrule, { tz, hasStart: start !== undefined }, 'rrule')
-    return { ...kept, dst: dstOf(dst ?? {}), ...bounds({ tz: kept.tz }) }
+    const normalized = normalizeRrule(rrule, { tz, hasStart: start !== undefined }, 'rrule')
+    return { ...normalized, dst: dstOf(dst ?? {}), ...bounds({ tz: normalized.tz }) }
   }
   if (cron !== undefined) {
     if (every !== undefined) throw invalid('every', every, 'only one of cron and every')
     checkCron(cron, 'cron', tz !== undefined)
     const zone = tz ?? 'UTC'
-    const kept = keptDst(cron, zone, dstOf(dst ?? {}))
-    return { kind: 'cron', pattern: cron, tz: zone, dst: kept, ...bounds({ tz }) }
+    const normalized = storedDstPolicy(cron, zone, dstOf(dst ?? {}))
+    return { kind: 'cron', pattern: cron, tz: zone, dst: normalized, ...bounds({ tz }) }
   }
   if ('when' in spec && spec.when !== undefined)
     throw invalid(
@@ -368,8 +377,8 @@ export function scheduleOf(spec: OccurrenceSpec, from: number): RecurringSchedul
 
 function dstOf(dst: Partial<DstPolicy>): DstPolicy {
   if (typeof dst !== 'object' || dst === null) throw invalid('dst', dst, 'an object { gap, overlap }')
-  const wrong = Object.keys(dst).find(name => name !== 'gap' && name !== 'overlap')
-  if (wrong !== undefined) throw unknownName(`dst.${wrong}`, wrong, ['gap', 'overlap'])
+  const unknownKey = Object.keys(dst).find(name => name !== 'gap' && name !== 'overlap')
+  if (unknownKey !== undefined) throw unknownOptionError(`dst.${unknownKey}`, unknownKey, ['gap', 'overlap'])
   const { gap = 'auto', overlap = 'auto' } = dst
   if (!['auto', 'skip', 'shift'].includes(gap)) throw invalid('dst.gap', gap, "'auto', 'skip' or 'shift'")
   if (!['auto', 'first', 'second', 'both'].includes(overlap)) {
@@ -386,7 +395,7 @@ function instantOf(value: Instant, field: string, context: InstantContext = {}, 
   throw invalid(field, value, 'a time in the years 1 to 9999')
 }
 
-const SCHEDULE_NAMES = [
+const SCHEDULE_OPTIONS = [
   'cron',
   'rrule',
   'every',
@@ -401,7 +410,7 @@ const SCHEDULE_NAMES = [
   'otherwise',
 ]
 /** Task options that a preview accepts and ignores, so that a whole task definition can be passed. */
-const OTHER_NAMES: Readonly<
+const IGNORED_OPTIONS: Readonly<
   Record<Exclude<keyof TaskOptions, keyof (CronOccurrences & RruleOccurrences & EveryOccurrences)>, true>
 > = {
   id: true,
@@ -434,12 +443,13 @@ const OTHER_NAMES: Readonly<
 
 function checkNames(spec: object): void {
   const unknown = Object.entries(spec).filter(
-    ([name]) => !SCHEDULE_NAMES.includes(name) && !Object.hasOwn(OTHER_NAMES, name) && name !== 'command',
+    ([name]) =>
+      !SCHEDULE_OPTIONS.includes(name) && !Object.hasOwn(IGNORED_OPTIONS, name) && name !== 'command',
   )
   if (unknown.length === 0) return
-  throw unknownNames(
-    unknown.map(([name, value]) => ({ name, field: name, ours: optionHint(name, value) })),
-    SCHEDULE_NAMES,
+  throw unknownOptionsError(
+    unknown.map(([name, value]) => ({ name, field: name, hint: optionHint(name, value) })),
+    SCHEDULE_OPTIONS,
   )
 }
 
@@ -472,14 +482,14 @@ export function checkZoneOfEvery(
   const offsets = [now, now + HALF_YEAR_MS].map(at => zoneOf(tz).segmentAt(at).offset)
   if (offsets.every(offset => offset % everyMs === 0)) return
   const pattern = patternFor(everyMs)
-  const way =
+  const advice =
     pattern === undefined
       ? 'Omit tz, or set anchor to the local time of the first occurrence'
       : `To follow local time, replace every with cron: '${pattern}'`
   throw invalid(
     field,
     tz,
-    `this option to be omitted, because \`every\` measures elapsed time, not local time. ${way}`,
+    `this option to be omitted, because \`every\` measures elapsed time, not local time. ${advice}`,
   )
 }
 

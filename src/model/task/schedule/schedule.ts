@@ -161,7 +161,7 @@ export function calendarsOf(schedule: Schedule | Recurring): readonly string[] {
 // star. Version 0.1.0 checked only the hour field, and a stored `auto` keeps that meaning. Where the two rules differ,
 // a new schedule stores an explicit policy, so that every release interprets it the same way.
 
-export function keptDst(
+export function storedDstPolicy(
   pattern: string,
   tz: string,
   {
@@ -170,7 +170,7 @@ export function keptDst(
   }: { readonly [Field in keyof DstPolicy]?: DstPolicy[Field] | undefined } = {},
 ): DstPolicy {
   // UTC has no transitions, so `auto` is left in place and the stored definition stays unchanged.
-  const { byElapsedTime, everyHour } = parseCron(pattern)
+  const { isIntervalLike: byElapsedTime, everyHour } = parseCron(pattern)
   if (tz === 'UTC' || byElapsedTime === everyHour) return { gap, overlap }
   return { gap: gap === 'auto' ? 'skip' : gap, overlap: overlap === 'auto' ? 'both' : overlap }
 }

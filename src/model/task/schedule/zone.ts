@@ -66,14 +66,14 @@ export interface ZoneRules {
 }
 
 /** Finds zones by their names, like {@link zoneOf}. */
-export type Zones = (tz: string) => ZoneRules
+export type ZoneLookup = (tz: string) => ZoneRules
 
 const zones = new Map<string, Zone>()
 
 /** Returns the cached zone with this name. Throws INVALID if the zone is unknown. */
 export function zoneOf(tz: string): Zone {
-  const known = zones.get(tz)
-  if (known !== undefined) return known
+  const cached = zones.get(tz)
+  if (cached !== undefined) return cached
   checkZone(tz)
   if (zones.size >= ZONE_COUNT_MAX) zones.clear()
   const zone = new Zone(tz)
@@ -164,12 +164,16 @@ class Zone implements ZoneRules {
   }
 
   #chunk(index: number): readonly OffsetSegment[] {
-    const known = this.#chunks.get(index)
-    if (known !== undefined) return known
-    const made = segmentsBetween(this.name, index * CHUNK_MS - MARGIN_MS, (index + 1) * CHUNK_MS + MARGIN_MS)
+    const cached = this.#chunks.get(index)
+    if (cached !== undefined) return cached
+    const segments = segmentsBetween(
+      this.name,
+      index * CHUNK_MS - MARGIN_MS,
+      (index + 1) * CHUNK_MS + MARGIN_MS,
+    )
     if (this.#chunks.size >= CHUNK_COUNT_MAX) this.#chunks.clear()
-    this.#chunks.set(index, made)
-    return made
+    this.#chunks.set(index, segments)
+    return segments
   }
 }
 
@@ -221,24 +225,24 @@ function segmentsBetween(tz: string, from: number, to: number): OffsetSegment[] 
       probe = next
       continue
     }
-    probe = firstChange(formatter, probe, next, offset)
+    probe = findTransition(formatter, probe, next, offset)
     starts.push(probe)
     offsets.push(offsetAt(formatter, probe))
   }
   // A transition exactly at `to` yields an empty last segment, which only supplies `offsetAfter` and is then dropped.
   const ends = [...starts.slice(1), to]
-  const made = starts.map((start, i) => ({
+  const segments = starts.map((start, i) => ({
     start,
     end: ends[i] ?? to,
     offset: offsets[i] ?? 0,
     offsetBefore: offsets[i - 1] ?? offsets[i] ?? 0,
     offsetAfter: offsets[i + 1] ?? offsets[i] ?? 0,
   }))
-  return made.filter(segment => segment.start < segment.end)
+  return segments.filter(segment => segment.start < segment.end)
 }
 
 /** The first instant in (low, high] whose offset is not `offset`. Changes happen on whole seconds. */
-function firstChange(formatter: Intl.DateTimeFormat, low: number, high: number, offset: number): number {
+function findTransition(formatter: Intl.DateTimeFormat, low: number, high: number, offset: number): number {
   let same = low
   let changed = high
   while (changed - same > 1000) {
@@ -275,18 +279,19 @@ function offsetAt(formatter: Intl.DateTimeFormat, instant: number): number {
  * Detects ambiguous abbreviations that ICU accepts, such as BST, which it reads as Dhaka. Three-letter IANA names pass.
  */
 function isAbbreviation(tz: string): boolean {
-  return tz.length === 3 && !THREE_LETTERS.has(tz.toUpperCase())
+  return tz.length === 3 && !THREE_LETTER_ZONES.has(tz.toUpperCase())
 }
 
-const THREE_LETTERS = new Set('CET EET EST GMT HST MET MST PRC ROC ROK UCT UTC WET'.split(' '))
+const THREE_LETTER_ZONES = new Set('CET EET EST GMT HST MET MST PRC ROC ROK UCT UTC WET'.split(' '))
 
 function hintFor(tz: unknown): string {
-  const asked = typeof tz === 'string' ? tz.slice(0, 64).trim().toLowerCase().replaceAll(' ', '_') : ''
-  if (/^(utc|gmt)?[+-]\d/.test(asked))
+  const requested = typeof tz === 'string' ? tz.slice(0, 64).trim().toLowerCase().replaceAll(' ', '_') : ''
+  if (/^(utc|gmt)?[+-]\d/.test(requested))
     return "A fixed offset has no daylight saving rules. Write 'UTC', or a name like 'Europe/Berlin'."
-  if (asked === 'local' || asked === 'system')
+  if (requested === 'local' || requested === 'system')
     return "For this machine's time zone, use Intl.DateTimeFormat().resolvedOptions().timeZone."
   const names = Intl.supportedValuesOf('timeZone')
-  const near = names.find(name => `/${name.toLowerCase()}`.endsWith(`/${asked}`)) ?? nearest(asked, names)
+  const near =
+    names.find(name => `/${name.toLowerCase()}`.endsWith(`/${requested}`)) ?? nearest(requested, names)
   return near === undefined ? "Write a name like 'Europe/Berlin', or 'UTC'." : `Did you mean '${near}'?`
 }

@@ -2,7 +2,7 @@
 
 import type { Steps } from '../steps.ts'
 import type { StepEntry } from './entries.ts'
-import { NOTE, noted, noteOf } from './notes.ts'
+import { NOTE, noteEntry, noteOf } from './notes.ts'
 
 type Start = readonly [attempt: number, startedAt: number]
 
@@ -14,7 +14,7 @@ export function storedStart(steps: Steps, attempt: number): number {
 
 export function storeStart(steps: Steps, attempt: number, startedAt: number): void {
   if (storedStart(steps, attempt) !== startedAt)
-    steps.add(noted(steps, NOTE.started, [attempt, startedAt] satisfies Start))
+    steps.add(noteEntry(steps, NOTE.started, [attempt, startedAt] satisfies Start))
 }
 
 /** The stored progress, as JSON. */
@@ -24,5 +24,7 @@ export function storedProgress(steps: Steps | undefined): string | undefined {
 
 /** The note that stores this progress. Undefined if there is nothing new to store. */
 export function progressNote(steps: Steps, json: string | undefined): StepEntry | undefined {
-  return json === undefined || json === storedProgress(steps) ? undefined : noted(steps, NOTE.progress, json)
+  return json === undefined || json === storedProgress(steps)
+    ? undefined
+    : noteEntry(steps, NOTE.progress, json)
 }

@@ -74,18 +74,18 @@ export interface StepEntry {
 }
 
 /** Default values for the fields of a new entry. */
-export const STEP_ENTRY = { order: 0, at: 0, ms: 0, tries: 0, undo: false, body: NO_BODY } as const
+export const STEP_ENTRY_DEFAULTS = { order: 0, at: 0, ms: 0, tries: 0, undo: false, body: NO_BODY } as const
 
 /** The kinds of entries that record a handler's call, at which the handler can be suspended. */
-export const ASKED: readonly StepKind[] = ['step', 'sleep', 'wait', 'all']
+export const CALL_KINDS: readonly StepKind[] = ['step', 'sleep', 'wait', 'all']
 
 /**
  * Returns true if the call was started but abandoned without a result or error. A replay that reaches the call starts
  * it again. If the entry's `order` is 0, a changed handler had not reached the call yet, so the call keeps its deadline
  * and its count of tries.
  */
-export function isSetAside({ kind, state, body }: StepEntry): boolean {
-  return state === 'failed' && body.length === 0 && ASKED.includes(kind)
+export function isAbandonedEntry({ kind, state, body }: StepEntry): boolean {
+  return state === 'failed' && body.length === 0 && CALL_KINDS.includes(kind)
 }
 
 /**
@@ -104,12 +104,12 @@ export function jsonBody(value: unknown): Uint8Array {
   return Buffer.from(JSON.stringify(value))
 }
 
-export function valueIn(body: Uint8Array): unknown {
+export function parseEntryBody(body: Uint8Array): unknown {
   return body.length === 0 ? undefined : (JSON.parse(utf8Of(body)) as unknown)
 }
 
 /** The body of an open `all` entry, which describes the child tasks that the run is waiting for. */
-export interface ChildrenWanted {
+export interface AwaitedChildren {
   /** The wait finishes when this many children have ended. */
   readonly count: number
   /** The total number of children, if it differs from `count`. Older releases ignore this field. */
@@ -124,12 +124,12 @@ export interface ChildrenWanted {
   readonly again?: Readonly<Record<number, string>>
 }
 
-export function wantedOf({ body }: StepEntry): ChildrenWanted {
-  return valueIn(body) as ChildrenWanted
+export function awaitedChildrenOf({ body }: StepEntry): AwaitedChildren {
+  return parseEntryBody(body) as AwaitedChildren
 }
 
 /** Returns the total number of children, including any that the wait does not need to finish. */
-export function sizeOfGroup({ count, size = count }: ChildrenWanted): number {
+export function sizeOfGroup({ count, size = count }: AwaitedChildren): number {
   return size
 }
 
@@ -174,20 +174,20 @@ export function readEntries(reader: ByteReader): StepEntry[] {
 
 // --- How steps appear to users in views and events.
 
-const SHOWN: ReadonlySet<string> = new Set<StepView['kind']>(['step', 'sleep', 'wait', 'all', 'undo'])
+const VISIBLE_KINDS: ReadonlySet<string> = new Set<StepView['kind']>(['step', 'sleep', 'wait', 'all', 'undo'])
 
-export type ShownStep = StepEntry & { readonly kind: StepView['kind'] }
+export type VisibleStep = StepEntry & { readonly kind: StepView['kind'] }
 
 export function durationOf({ kind, ms }: StepEntry): number {
   return kind === 'wait' ? 0 : ms
 }
 
-export function isShown(entry: StepEntry): entry is ShownStep {
-  return SHOWN.has(entry.kind)
+export function isVisibleStep(entry: StepEntry): entry is VisibleStep {
+  return VISIBLE_KINDS.has(entry.kind)
 }
 
 /** Returns the user-facing state. A wait counts as cancelled if the handler abandoned it or the run ended first. */
-export function shownState({ state, body, kind }: StepEntry, runHasEnded: boolean): StepView['state'] {
+export function visibleStateOf({ state, body, kind }: StepEntry, runHasEnded: boolean): StepView['state'] {
   if (state === 'done') return 'completed'
   if (state === 'open') return runHasEnded ? 'cancelled' : 'waiting'
   return body.length === 0 && kind !== 'undo' ? 'cancelled' : 'failed'

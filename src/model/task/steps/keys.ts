@@ -12,18 +12,18 @@ const STRIDE = 10_000
 /** The width of the number in a labelled wait's key. Any digits before the number are the hash of the label. */
 const NUMBER_DIGITS = 9
 /** Matches the suffix of a key whose ordinal exceeds STRIDE, followed by the optional start count. */
-const FAR = /(#\d*n\d+)(\.\d+)?$/
+const LARGE_ORDINAL_SUFFIX = /(#\d*n\d+)(\.\d+)?$/
 
 /**
  * Builds the key of the `count`-th call with this kind and name. The first call's key is just the name. Waits always
  * get a number, because a message can have any name. A settled entry cannot be reopened, so each new start of a call
  * (`startCount`) gets a new key.
  */
-export function keyOf(kind: StepKind, name: string, count: number, again = 1, label = ''): string {
-  const labelled = label === '' ? '' : hash32(label, 1)
-  if (count > STRIDE) return `${name}#${labelled}n${count}${again === 1 ? '' : `.${again}`}`
-  const number = (again - 1) * STRIDE + count
-  if (label !== '') return `${name}#${labelled}${String(number).padStart(NUMBER_DIGITS, '0')}`
+export function stepKeyOf(kind: StepKind, name: string, count: number, startCount = 1, label = ''): string {
+  const labelHash = label === '' ? '' : hash32(label, 1)
+  if (count > STRIDE) return `${name}#${labelHash}n${count}${startCount === 1 ? '' : `.${startCount}`}`
+  const number = (startCount - 1) * STRIDE + count
+  if (label !== '') return `${name}#${labelHash}${String(number).padStart(NUMBER_DIGITS, '0')}`
   return number === 1 && kind !== 'wait' ? name : `${name}#${number}`
 }
 
@@ -34,26 +34,26 @@ export function nameOfKey(key: string): string {
 }
 
 /** Returns the key that the call had when it was first started. */
-export function firstKey(key: string): string {
+export function originalKeyOf(key: string): string {
   const at = key.lastIndexOf('#')
   if (at < 0) return key
   const digits = key.slice(at + 1)
   // The text after `#` may be part of the name instead of a number.
-  if (digits.length < 5 || !/^\d+$/.test(digits)) return key.replace(FAR, '$1')
+  if (digits.length < 5 || !/^\d+$/.test(digits)) return key.replace(LARGE_ORDINAL_SUFFIX, '$1')
   const count = ((Number(digits.slice(-NUMBER_DIGITS)) - 1) % STRIDE) + 1
   return count === 1 ? key.slice(0, at) : `${key.slice(0, at)}#${count}`
 }
 
 /** Splits any key into its name and its ordinal among the calls with that name. */
-export function numbered(key: string): [name: string, count: number] {
-  const first = firstKey(key)
+export function parseStepKey(key: string): [name: string, count: number] {
+  const first = originalKeyOf(key)
   const [, name = first, number = '1'] = /^(.*)#(?:\d*n)?(\d+)$/s.exec(first) ?? []
   return [name, Number(number)]
 }
 
 /** Returns the step's name for display: `name` for the first call, then `name#2` and so on. */
-export function shownName({ key }: { readonly key: string }): string {
-  const [name, count] = numbered(key)
+export function stepDisplayName({ key }: { readonly key: string }): string {
+  const [name, count] = parseStepKey(key)
   return count === 1 ? name : `${name}#${count}`
 }
 

@@ -5,11 +5,18 @@
  */
 
 import type { HoldView } from '../views.ts'
-import { jsonBody, NO_BODY, STEP_ENTRY, type StepEntry, type StepKind, valueIn } from './entries.ts'
-import { shownName } from './keys.ts'
+import {
+  jsonBody,
+  NO_BODY,
+  parseEntryBody,
+  STEP_ENTRY_DEFAULTS,
+  type StepEntry,
+  type StepKind,
+} from './entries.ts'
+import { stepDisplayName } from './keys.ts'
 
 /** The part of `Steps` that is needed to read notes. */
-interface Entries {
+interface EntryLookup {
   get(kind: StepKind, key: string): StepEntry | undefined
 }
 
@@ -50,20 +57,20 @@ export const NOTE = {
   handOver: '/hand-over',
 } as const
 
-export const DROPPED = '/dropped '
+export const DROPPED_NOTE_PREFIX = '/dropped '
 /** Prefix of the notes that match calls to entries. */
-export const MATCHING = '/call '
+export const CALL_NOTE_PREFIX = '/call '
 /** Prefix of the notes that store the parallel branch of a call (api/steps/call-numbers.ts). */
-export const BRANCH = `${MATCHING}branch `
+export const BRANCH_NOTE_PREFIX = `${CALL_NOTE_PREFIX}branch `
 
 /** The key of the note that stores the duration and position of the call that created a sleep or wait. */
 export function originNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
-  return `${MATCHING}origin ${entry.kind} ${shownName(entry)}`
+  return `${CALL_NOTE_PREFIX}origin ${entry.kind} ${stepDisplayName(entry)}`
 }
 
 /** Marks a sleep or wait whose call was removed. Later calls ignore its number. */
 export function skippedNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
-  return `${MATCHING}skipped ${entry.kind} ${shownName(entry)}`
+  return `${CALL_NOTE_PREFIX}skipped ${entry.kind} ${stepDisplayName(entry)}`
 }
 
 /**
@@ -74,11 +81,11 @@ export function skippedNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
  * stored, so a replay of that same handler might not reach the call.
  */
 export function droppedNote({ kind, key }: Pick<StepEntry, 'kind' | 'key'>): string {
-  return `${DROPPED}${kind} ${key}`
+  return `${DROPPED_NOTE_PREFIX}${kind} ${key}`
 }
 
 /** The key of the note that redirects a retried child's outcome to its position in a later `run.all()` group. */
-export function againNote(child: string): string {
+export function retriedChildNote(child: string): string {
   return `/again ${child}`
 }
 
@@ -95,26 +102,30 @@ export interface Hold extends Omit<HoldView, 'text'> {
   readonly isDoubtful?: true | undefined
 }
 
-export function noteOf<T>(steps: Entries | undefined, key: string): T | undefined {
+export function noteOf<T>(steps: EntryLookup | undefined, key: string): T | undefined {
   const note = steps?.get('begin', key)
-  return note === undefined ? undefined : (valueIn(note.body) as T | undefined)
+  return note === undefined ? undefined : (parseEntryBody(note.body) as T | undefined)
 }
 
 /** Builds the entry that sets a note to `value`. A value of undefined clears the note. */
-export function noted(steps: Entries, key: string, value: unknown): StepEntry {
+export function noteEntry(steps: EntryLookup, key: string, value: unknown): StepEntry {
   const tries = (steps.get('begin', key)?.tries ?? 0) + 1
   const body = value === undefined ? NO_BODY : jsonBody(value)
-  return { ...STEP_ENTRY, kind: 'begin', key, state: 'done', tries, body }
+  return { ...STEP_ENTRY_DEFAULTS, kind: 'begin', key, state: 'done', tries, body }
 }
 
 /** Builds the note that blocks or unblocks a run. `at` is when the run is checked again. */
-export function holdNote(steps: Entries, hold: Hold | undefined, at = Number.POSITIVE_INFINITY): StepEntry {
-  return { ...noted(steps, NOTE.hold, hold), state: 'open', at }
+export function holdNote(
+  steps: EntryLookup,
+  hold: Hold | undefined,
+  at = Number.POSITIVE_INFINITY,
+): StepEntry {
+  return { ...noteEntry(steps, NOTE.hold, hold), state: 'open', at }
 }
 
 interface RunWithSteps {
   readonly state: string
-  readonly steps: Entries | undefined
+  readonly steps: EntryLookup | undefined
 }
 
 export function holdOf(run: RunWithSteps): Hold | undefined {
@@ -122,11 +133,11 @@ export function holdOf(run: RunWithSteps): Hold | undefined {
 }
 
 /** Returns the hold of a run that a worker is rechecking. The run will shortly either continue or block again. */
-export function holdInLook({ state, steps }: RunWithSteps): Hold | undefined {
+export function holdBeingRechecked({ state, steps }: RunWithSteps): Hold | undefined {
   return state === 'queued' || state === 'running' ? noteOf(steps, NOTE.hold) : undefined
 }
 
-export function isCleanUp(steps: Entries | undefined): boolean {
+export function isCleanUp(steps: EntryLookup | undefined): boolean {
   return steps?.get('begin', NOTE.cleanUp) !== undefined
 }
 

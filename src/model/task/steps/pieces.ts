@@ -12,78 +12,87 @@
 import { ByteReader, ByteWriter } from '../../../lib/bytes.ts'
 import { hash64, NOTICE_MARK } from '../../../lib/hash.ts'
 import { Definition, writeDefinition } from '../definition.ts'
-import { callerOf } from '../derived-ids.ts'
+import { callerIdOfRun } from '../derived-ids.ts'
 import { STEP_BYTES_MAX, type StepEntry } from './entries.ts'
 
 /** Identifies the run that a set of chunks belongs to. */
-export interface PiecesOwner {
+export interface ChunkOwner {
   readonly task: string
   readonly instant: number
 }
 
-export const PIECE_NAME = 'carillon.piece'
+export const CHUNK_TASK_NAME = 'carillon.piece'
 /** The due time of every chunk: the end of the year 9999, which is the latest time that an export writes as a date. */
-const PIECE_AT = 253_402_300_799_999
+const CHUNK_DUE_AT = 253_402_300_799_999
 /** The chunk size, chosen so that a chunk fits into a task payload as a base64 JSON string. */
-const PIECE_BYTES = 192_000
+const CHUNK_BYTES = 192_000
 
 /** Inline size limits for one body and for all entries of a task. Releases without chunks have the same limits. */
-const OWN_BYTES_MAX = 256 * 1024
+const INLINE_BODY_BYTES_MAX = 256 * 1024
 export const RECORD_BYTES_MAX = 1024 * 1024
 /** A body of at most this size is never chunked, because the reference would be no shorter. */
 const SMALL_BYTES = 64
-const KINDS: ReadonlySet<string> = new Set<StepEntry['kind']>(['step', 'wait', 'message', 'child'])
+const CHUNKABLE_KINDS: ReadonlySet<string> = new Set<StepEntry['kind']>(['step', 'wait', 'message', 'child'])
 
 /** Returns true if the body must be stored as chunks. `recordBytes` is the current inline size of the task's steps. */
-export function needsPieces({ kind, state, body }: StepEntry, recordBytes: number): boolean {
-  if (body.length <= SMALL_BYTES || !KINDS.has(kind) || (state === 'open' && kind !== 'message')) return false
-  return body.length > OWN_BYTES_MAX || recordBytes + body.length > RECORD_BYTES_MAX
+export function needsChunking({ kind, state, body }: StepEntry, recordBytes: number): boolean {
+  if (body.length <= SMALL_BYTES || !CHUNKABLE_KINDS.has(kind) || (state === 'open' && kind !== 'message'))
+    return false
+  return body.length > INLINE_BODY_BYTES_MAX || recordBytes + body.length > RECORD_BYTES_MAX
 }
 
-export function isInPieces({ body }: Pick<StepEntry, 'body'>): boolean {
+export function isChunked({ body }: Pick<StepEntry, 'body'>): boolean {
   return body.length > 0 && body[0] === 0
 }
 
 /** Returns the size of the body, whether it is stored inline or as chunks. */
 export function bytesOfBody(entry: Pick<StepEntry, 'body'>): number {
-  if (!isInPieces(entry)) return entry.body.length
+  if (!isChunked(entry)) return entry.body.length
   return Math.min(STEP_BYTES_MAX, Number(referenceOf(entry)[1]) >>> 0)
 }
 
-export function isPiece({ id, name }: Pick<Definition, 'id' | 'name'>): boolean {
-  return name === PIECE_NAME && id.includes(NOTICE_MARK)
+export function isChunkTask({ id, name }: Pick<Definition, 'id' | 'name'>): boolean {
+  return name === CHUNK_TASK_NAME && id.includes(NOTICE_MARK)
 }
 
-export function pieceOf(id: string, payload: string, now: number): Definition {
+export function chunkDefinition(id: string, payload: string, now: number): Definition {
   const out = new ByteWriter(payload.length + 512)
   const input = {
-    ...{ id, name: PIECE_NAME, isGenerated: false, ifAbsent: true, keyTtlMs: 0, policyText: '', payload },
+    ...{
+      id,
+      name: CHUNK_TASK_NAME,
+      isGenerated: false,
+      ifAbsent: true,
+      keyTtlMs: 0,
+      policyText: '',
+      payload,
+    },
     madeAt: Math.floor(now),
-    schedule: { kind: 'at', at: PIECE_AT },
+    schedule: { kind: 'at', at: CHUNK_DUE_AT },
   } as const
-  writeDefinition(out, input, callerOf(id), 1)
+  writeDefinition(out, input, callerIdOfRun(id), 1)
   const bytes = out.take()
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
 /** Returns the id prefix shared by all chunks of the run. */
-export function piecesHead({ task, instant }: PiecesOwner): string {
+export function chunkIdPrefix({ task, instant }: ChunkOwner): string {
   return `${task}${NOTICE_MARK}p${instant.toString(36)}.`
 }
 
-export function pieceIds(owner: PiecesOwner, entry: StepEntry): string[] {
-  const head = `${piecesHead(owner)}${referenceOf(entry)[0]}`
-  return Array.from({ length: Math.ceil(bytesOfBody(entry) / PIECE_BYTES) }, (_, n) => `${head}.${n}`)
+export function chunkIdsOf(owner: ChunkOwner, entry: StepEntry): string[] {
+  const head = `${chunkIdPrefix(owner)}${referenceOf(entry)[0]}`
+  return Array.from({ length: Math.ceil(bytesOfBody(entry) / CHUNK_BYTES) }, (_, n) => `${head}.${n}`)
 }
 
 /** Splits an entry's body into chunk payloads, and returns the entry with a reference in place of its body. */
-export function inPieces(entry: StepEntry, generation: number): { entry: StepEntry; payloads: string[] } {
+export function toChunks(entry: StepEntry, generation: number): { entry: StepEntry; payloads: string[] } {
   const { kind, key, body } = entry
   const { hi, lo } = hash64(body, hash64(`${generation} ${kind} ${key}`).lo)
   const bytes = Buffer.from(body.buffer, body.byteOffset, body.length)
   const payloads: string[] = []
-  for (let at = 0; at < bytes.length; at += PIECE_BYTES)
-    payloads.push(`"${bytes.toString('base64', at, at + PIECE_BYTES)}"`)
+  for (let at = 0; at < bytes.length; at += CHUNK_BYTES)
+    payloads.push(`"${bytes.toString('base64', at, at + CHUNK_BYTES)}"`)
   const hash = [hi, lo].map(word => word.toString(36).padStart(7, '0')).join('')
   return { entry: { ...entry, body: Buffer.from(`\0${hash}.${body.length}`) }, payloads }
 }
@@ -91,12 +100,12 @@ export function inPieces(entry: StepEntry, generation: number): { entry: StepEnt
 /**
  * Restores an entry's body, or returns the entry unchanged if a chunk is missing. `textOf` returns a chunk's base64.
  */
-export function fromPieces(
-  owner: PiecesOwner,
+export function fromChunks(
+  owner: ChunkOwner,
   entry: StepEntry,
   textOf: (id: string) => string | undefined,
 ): StepEntry {
-  const body = Buffer.concat(pieceIds(owner, entry).map(id => Buffer.from(textOf(id) ?? '', 'base64')))
+  const body = Buffer.concat(chunkIdsOf(owner, entry).map(id => Buffer.from(textOf(id) ?? '', 'base64')))
   return body.length === bytesOfBody(entry) ? { ...entry, body } : entry
 }
 

@@ -97,13 +97,13 @@ export class Followers {
   /** True if a majority of the voters has responded within the election timeout. */
   hasQuorum(): boolean {
     const { voters } = this.#members
-    return voters.filter(id => id === this.#leader.id || this.#isHeard(id)).length >= majorityOf(voters)
+    return voters.filter(id => id === this.#leader.id || this.#isResponsive(id)).length >= majorityOf(voters)
   }
 
   /** True if no read is pending, and every responsive follower has the whole log. */
   areIdle(): boolean {
     if (this.#reads.length > 0) return false
-    return this.ids().every(id => this.#progressOf(id).match === this.#log.last || !this.#isHeard(id))
+    return this.ids().every(id => this.#progressOf(id).match === this.#log.last || !this.#isResponsive(id))
   }
 
   /** Gives every follower a full election timeout to respond. */
@@ -223,7 +223,7 @@ export class Followers {
     }
   }
 
-  #isHeard(id: string): boolean {
+  #isResponsive(id: string): boolean {
     return this.#progressOf(id).heardAt + this.#options.electionMs > this.#leader.now
   }
 }

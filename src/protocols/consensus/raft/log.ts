@@ -52,14 +52,14 @@ export class RaftLog {
   }
 
   /** Removes the entry at `index` and all later entries. */
-  cut(index: number): void {
+  truncateFrom(index: number): void {
     invariant(index > this.#base.index, 'what the base stands for is committed')
     this.#entries.length = index - this.#base.index - 1
     if (index <= this.#changedAt) this.#changedAt = this.#lastChange()
   }
 
   /** Discards the entries up to `index`, which becomes the new base. */
-  drop(index: number): void {
+  compactTo(index: number): void {
     if (index <= this.#base.index) return
     const term = this.termAt(index)
     invariant(term !== undefined, 'only entries that are there are dropped')
@@ -101,7 +101,7 @@ export class RaftLog {
   }
 
   /** Returns the last index up to `index` whose term is at most `term`. The two logs cannot match beyond it. */
-  agreesAt(index: number, term: number): number {
+  lastPossibleMatch(index: number, term: number): number {
     let at = Math.min(index, this.last)
     while (at > this.#base.index && (this.termAt(at) as number) > term) at--
     return at

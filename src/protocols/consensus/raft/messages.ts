@@ -3,8 +3,8 @@
 import {
   flags,
   hex,
-  isOne,
   lenBytes,
+  lenientBool,
   list,
   struct,
   union,
@@ -55,7 +55,7 @@ export const RAFT_MESSAGE = union(
      * The response to AppendEntries. If `ok`, the log is synced up to `index`. Otherwise, it differs at `index` and may
      * match at `hint`.
      */
-    ack: { ok: isOne, index: varuint, hint: varuint, round: varuint },
+    ack: { ok: lenientBool, index: varuint, hint: varuint, round: varuint },
     /** TimeoutNow: the receiver must start an election immediately. */
     now: {},
     /** Notifies the receiver that its term is outdated. */

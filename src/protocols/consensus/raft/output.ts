@@ -120,12 +120,12 @@ export class OutputBuffer {
     const from = this.#writeFrom
     const entries = this.#log.last >= from ? this.#log.from(from) : []
     const upTo = Math.min(commit, this.#synced)
-    const isNothing =
+    const isEmpty =
       !this.#isStateNew &&
       entries.length === 0 &&
       this.#messages.length + this.#afterSync.length + this.#confirmed.length + this.#snapshots.size === 0 &&
       upTo <= this.#delivered
-    if (isNothing) return undefined
+    if (isEmpty) return undefined
     const committedFrom = this.#delivered + 1
     const output: RaftOutput = {
       number: ++this.#number,

@@ -62,16 +62,16 @@ export class Raft {
   #commit: number
   #now: number
   /** Time of the last message from the leader. */
-  #heardAt = Number.NEGATIVE_INFINITY
+  #leaderContactAt = Number.NEGATIVE_INFINITY
   /** Time from which a leader that was reported unreachable is considered lost. */
-  #missedAt = Number.POSITIVE_INFINITY
+  #leaderLostAt = Number.POSITIVE_INFINITY
   #electionAt = 0
   #heartbeatAt = 0
   #votes = new Map<string, boolean>()
   /** Index of the first entry of this leader's term. */
-  #startedAt = 0
-  #heir: { readonly id: string; readonly until: number } | undefined
-  #isAtRest = false
+  #termStartIndex = 0
+  #transferTarget: { readonly id: string; readonly until: number } | undefined
+  #isIdle = false
   /** Time of the leader's last activity, which determines when it goes idle. */
   #busyAt = 0
   /** This member's vote for itself while it is unsynced, with the number of the output that writes it. */
@@ -125,18 +125,18 @@ export class Raft {
   }
 
   /** True if this member is the leader and has committed an entry of its own term, so it knows all earlier commits. */
-  get mayAct(): boolean {
-    return this.#role === 'leader' && this.#commit >= this.#startedAt
+  get isReadyLeader(): boolean {
+    return this.#role === 'leader' && this.#commit >= this.#termStartIndex
   }
 
   /** True in idle mode, in which heartbeats are infrequent. */
-  get isAtRest(): boolean {
-    return this.#isAtRest
+  get isIdle(): boolean {
+    return this.#isIdle
   }
 
   /** Time without a heartbeat after which the leader is considered lost. */
-  get patienceMs(): number {
-    return this.#isAtRest ? 3 * this.#options.restMs : this.#options.electionMs
+  get leaderTimeoutMs(): number {
+    return this.#isIdle ? 3 * this.#options.restMs : this.#options.electionMs
   }
 
   /** The time at which `tick` should next be called. */
@@ -153,7 +153,7 @@ export class Raft {
   describe(): object {
     const { id, log } = this
     const state = { id, term: this.#term, vote: this.#vote, role: this.#role, leader: this.#leader }
-    const leads = { isAtRest: this.#isAtRest, startedAt: this.#startedAt, heir: this.#heir?.id }
+    const leads = { isAtRest: this.#isIdle, startedAt: this.#termStartIndex, heir: this.#transferTarget?.id }
     const entries = { base: log.base, log: log.entries, commit: this.#commit, ...this.#output.describe() }
     return { ...state, votes: [...this.#votes], ...entries, ...leads, ...this.#followers.describe() }
   }
@@ -162,10 +162,10 @@ export class Raft {
 
   /** Leaves idle mode, so that a dead leader is detected within the normal election timeout. */
   wake(): void {
-    if (!this.#isAtRest) return
-    this.#isAtRest = false
+    if (!this.#isIdle) return
+    this.#isIdle = false
     this.#busyAt = this.#now
-    this.#heardAt = this.#now
+    this.#leaderContactAt = this.#now
     this.#followers.restartTimeouts()
     this.#heartbeatAt = this.#now
     this.#resetElectionTimer()
@@ -176,13 +176,13 @@ export class Raft {
    * leadership.
    */
   propose(data: Uint8Array): number | undefined {
-    if (this.#role !== 'leader' || this.#heir !== undefined) return undefined
+    if (this.#role !== 'leader' || this.#transferTarget !== undefined) return undefined
     return this.#append({ term: this.#term, kind: 'data', data })
   }
 
   /** Appends a configuration change. Returns undefined on success, or the reason why the change is not allowed now. */
   changeVoters(to: Voters): string | undefined {
-    if (!this.mayAct || this.#heir !== undefined)
+    if (!this.isReadyLeader || this.#transferTarget !== undefined)
       return 'this node is not the Raft leader, or was only just elected'
     if (this.log.changedAt > this.#commit) return 'another change is not committed yet'
     if (!to.voters.includes(this.id)) return 'the Raft leader must transfer leadership before it is removed'
@@ -201,17 +201,17 @@ export class Raft {
    * member is a ready leader.
    */
   read(): number | undefined {
-    if (!this.mayAct) return undefined
+    if (!this.isReadyLeader) return undefined
     this.#markBusy()
     return this.#followers.read()
   }
 
   /** Transfers leadership to another voter. Proposals are rejected during the transfer. */
-  handOver(to: string): void {
+  transferLeadership(to: string): void {
     const match = this.#followers.matchOf(to)
     if (this.#role !== 'leader' || match === undefined || !this.log.voters.voters.includes(to)) return
     this.#markBusy()
-    this.#heir = { id: to, until: this.#now + this.#options.electionMs }
+    this.#transferTarget = { id: to, until: this.#now + this.#options.electionMs }
     if (match === this.log.last) this.#output.send(to, { type: 'now', term: this.#term })
     else this.#followers.send(to, true)
   }
@@ -220,13 +220,13 @@ export class Raft {
    * Shortens the election timeout if `id` is the leader. Pass undefined to do so only if no leader is known. The member
    * still waits for one missed heartbeat, because the report may come from an isolated node.
    */
-  gone(id: string | undefined): void {
+  reportUnreachable(id: string | undefined): void {
     if (this.#leader !== id || this.#role === 'leader') return
     this.wake()
     const { heartbeatMs } = this.#options
-    this.#missedAt = this.#heardAt + heartbeatMs
+    this.#leaderLostAt = this.#leaderContactAt + heartbeatMs
     // All followers time out at about the same time, so stagger their campaigns to avoid a split vote.
-    const from = id === undefined ? this.#now : Math.max(this.#now, this.#missedAt + heartbeatMs / 5)
+    const from = id === undefined ? this.#now : Math.max(this.#now, this.#leaderLostAt + heartbeatMs / 5)
     const others = this.log.voters.voters.filter(each => each !== id)
     this.#electionAt = from + Math.max(0, others.indexOf(this.id)) * (heartbeatMs / 2)
   }
@@ -238,7 +238,7 @@ export class Raft {
 
   /** Installs a snapshot that the host has synced. The term and the commit index may have advanced during the write. */
   restore(from: string, term: number, base: LogBase): void {
-    if (term >= this.#term) this.#follow(term, from)
+    if (term >= this.#term) this.#becomeFollower(term, from)
     if (base.index > this.#output.deliveredIndex) {
       this.log.restore(base)
       this.#commit = Math.max(this.#commit, base.index)
@@ -249,25 +249,25 @@ export class Raft {
 
   /** Compacts the log up to `index`, which the host's snapshot now covers. */
   applied(index: number): void {
-    this.log.drop(Math.min(index, this.#output.deliveredIndex))
+    this.log.compactTo(Math.min(index, this.#output.deliveredIndex))
   }
 
   // --- Time and messages
 
   /** Advances the clock. The host must call this before any input other than `tick`. */
-  passTime(now: number): void {
+  advanceTime(now: number): void {
     const passed = now - this.#now
     this.#now = now
     // A long gap means that this process was suspended. Extend the timeouts, because messages may still be queued.
-    if (passed <= this.patienceMs / 2) return
+    if (passed <= this.leaderTimeoutMs / 2) return
     this.#electionAt += passed
-    this.#heardAt += passed
+    this.#leaderContactAt += passed
     this.#followers.extendTimeouts(passed)
   }
 
   tick(now: number): void {
-    this.passTime(now)
-    if (this.#role === 'leader') this.#lead()
+    this.advanceTime(now)
+    if (this.#role === 'leader') this.#tickLeader()
     else if (now >= this.#electionAt) {
       if (this.#mayCampaign) this.#campaign(true, false)
       else this.#resetElectionTimer()
@@ -280,28 +280,28 @@ export class Raft {
     if (term > this.#term) {
       // A member that requests votes is no longer the leader.
       if (type === 'ask' && this.#leader === from) this.#leader = undefined
-      if (type === 'ask' && !message.handed && this.#hearsLeader) return
-      const isTrial =
+      if (type === 'ask' && !message.handed && this.#hasLiveLeader) return
+      const isPreVote =
         (type === 'ask' || type === 'vote') && message.trial && !(type === 'vote' && !message.granted)
-      if (!isTrial) this.#follow(term, type === 'append' || type === 'rest' ? from : undefined)
+      if (!isPreVote) this.#becomeFollower(term, type === 'append' || type === 'rest' ? from : undefined)
     } else if (term < this.#term) {
       if (type === 'append' || type === 'rest' || (type === 'ask' && message.trial))
         this.#output.send(from, { type: 'newer', term: this.#term })
       return
     }
-    if (type === 'ask') this.#asked(from, message)
-    else if (type === 'vote') this.#voted(from, message)
-    else if (type === 'append') this.#appended(from, message)
-    else if (type === 'ack') this.#acknowledged(from, message)
-    else if (type === 'rest') this.#rested(from, message.index)
+    if (type === 'ask') this.#onVoteRequest(from, message)
+    else if (type === 'vote') this.#onVote(from, message)
+    else if (type === 'append') this.#onAppend(from, message)
+    else if (type === 'ack') this.#onAck(from, message)
+    else if (type === 'rest') this.#onIdleHeartbeat(from, message.index)
     else if (type === 'now' && this.#mayCampaign && this.#role !== 'leader') this.#campaign(false, true)
   }
 
   // --- Elections
 
-  get #hearsLeader(): boolean {
+  get #hasLiveLeader(): boolean {
     if (this.#role === 'leader') return true
-    const missedAt = Math.min(this.#missedAt, this.#heardAt + this.patienceMs)
+    const missedAt = Math.min(this.#leaderLostAt, this.#leaderContactAt + this.leaderTimeoutMs)
     return this.#leader !== undefined && this.#now < missedAt
   }
 
@@ -312,7 +312,7 @@ export class Raft {
   }
 
   #campaign(trial: boolean, handed: boolean): void {
-    this.#isAtRest = false
+    this.#isIdle = false
     if (!trial) {
       this.#term++
       this.#vote = this.id
@@ -332,10 +332,13 @@ export class Raft {
       if (trial) this.#output.send(id, ask)
       else this.#output.sendAfterSync(id, ask)
     }
-    this.#count()
+    this.#countVotes()
   }
 
-  #asked(from: string, { term, trial, last, lastTerm }: RaftMessage & { readonly type: 'ask' }): void {
+  #onVoteRequest(
+    from: string,
+    { term, trial, last, lastTerm }: RaftMessage & { readonly type: 'ask' },
+  ): void {
     const isFree = this.#vote === from || (this.#vote === undefined && this.#leader === undefined)
     const isFuture = trial && term > this.#term
     const isNewer = lastTerm > this.log.lastTerm || (lastTerm === this.log.lastTerm && last >= this.log.last)
@@ -350,34 +353,34 @@ export class Raft {
     this.#output.sendAfterSync(from, { type: 'vote', term, trial, granted })
   }
 
-  #voted(from: string, { trial, granted }: RaftMessage & { readonly type: 'vote' }): void {
+  #onVote(from: string, { trial, granted }: RaftMessage & { readonly type: 'vote' }): void {
     if (this.#role !== (trial ? 'trial' : 'candidate')) return
     this.#votes.set(from, granted)
-    this.#count()
+    this.#countVotes()
   }
 
-  #count(): void {
+  #countVotes(): void {
     const { voters } = this.log.voters
     const granted = voters.filter(id => this.#votes.get(id) === true).length
     const refused = voters.filter(id => this.#votes.get(id) === false).length
     if (granted >= majorityOf(voters)) {
       if (this.#role === 'trial') this.#campaign(false, false)
-      else this.#won()
-    } else if (refused >= majorityOf(voters)) this.#follow(this.#term, undefined)
+      else this.#becomeLeader()
+    } else if (refused >= majorityOf(voters)) this.#becomeFollower(this.#term, undefined)
   }
 
-  #won(): void {
+  #becomeLeader(): void {
     this.#role = 'leader'
     this.#leader = this.id
-    this.#heir = undefined
+    this.#transferTarget = undefined
     this.#followers.reset()
-    this.#startedAt = this.log.last + 1
+    this.#termStartIndex = this.log.last + 1
     this.#heartbeatAt = this.#now + this.#options.heartbeatMs
     this.#append({ term: this.#term, kind: 'start' })
   }
 
-  #follow(term: number, leader: string | undefined): void {
-    this.#isAtRest = false
+  #becomeFollower(term: number, leader: string | undefined): void {
+    this.#isIdle = false
     if (term > this.#term) {
       this.#term = term
       this.#vote = undefined
@@ -385,28 +388,28 @@ export class Raft {
     }
     this.#role = 'follower'
     this.#leader = leader
-    this.#missedAt = Number.POSITIVE_INFINITY
-    this.#heir = undefined
-    if (leader !== undefined) this.#heardAt = this.#now
+    this.#leaderLostAt = Number.POSITIVE_INFINITY
+    this.#transferTarget = undefined
+    if (leader !== undefined) this.#leaderContactAt = this.#now
     this.#resetElectionTimer()
   }
 
   #resetElectionTimer(): void {
-    this.#electionAt = this.#now + this.patienceMs * (1 + this.#random.float())
+    this.#electionAt = this.#now + this.leaderTimeoutMs * (1 + this.#random.float())
   }
 
   // --- Log replication
 
-  #appended(from: string, message: RaftMessage & { readonly type: 'append' }): void {
+  #onAppend(from: string, message: RaftMessage & { readonly type: 'append' }): void {
     invariant(this.#role !== 'leader', 'a term has one leader')
-    this.#follow(this.#term, from)
+    this.#becomeFollower(this.#term, from)
     const { index, before, entries, commit, round } = message
     if (index < this.#commit && this.log.termAt(index) === undefined) {
       this.#output.sendAfterSync(from, this.#ack(true, this.#commit, round))
       return
     }
     if (this.log.termAt(index) !== before) {
-      const hint = this.log.agreesAt(index, before)
+      const hint = this.log.lastPossibleMatch(index, before)
       this.#output.send(from, { ...this.#ack(false, index, round), hint })
       return
     }
@@ -415,7 +418,7 @@ export class Raft {
       if (this.log.termAt(at) === entry.term) continue
       if (at <= this.log.last) {
         invariant(at > this.#commit, 'a committed entry stays')
-        this.log.cut(at)
+        this.log.truncateFrom(at)
         this.#output.truncated(at)
       }
       this.log.push(entry)
@@ -426,11 +429,11 @@ export class Raft {
   }
 
   /** A follower that is not fully caught up rejects the idle heartbeat, which wakes the leader. */
-  #rested(from: string, index: number): void {
-    this.#follow(this.#term, from)
+  #onIdleHeartbeat(from: string, index: number): void {
+    this.#becomeFollower(this.#term, from)
     const hasAll = index === this.log.last && index === this.#commit
     if (!hasAll) return this.#output.send(from, { ...this.#ack(false, index, 0), hint: this.#commit })
-    this.#isAtRest = true
+    this.#isIdle = true
     this.#resetElectionTimer()
     this.#output.sendAfterSync(from, this.#ack(true, index, 0))
   }
@@ -453,13 +456,13 @@ export class Raft {
     this.#busyAt = this.#now
   }
 
-  #acknowledged(from: string, ack: RaftMessage & { readonly type: 'ack' }): void {
+  #onAck(from: string, ack: RaftMessage & { readonly type: 'ack' }): void {
     if (this.#role !== 'leader' || this.#followers.matchOf(from) === undefined) return
     if (!ack.ok) this.wake()
     this.#followers.acknowledged(from, ack)
     if (!ack.ok) return
-    this.#advance()
-    if (this.#heir?.id === from && this.#followers.matchOf(from) === this.log.last)
+    this.#advanceCommit()
+    if (this.#transferTarget?.id === from && this.#followers.matchOf(from) === this.log.last)
       this.#output.send(from, { type: 'now', term: this.#term })
     this.#followers.catchUp(from)
   }
@@ -468,31 +471,32 @@ export class Raft {
    * Commits the entries that a majority has synced, but only if the last one is from the current term (Raft paper,
    * figure 8).
    */
-  #advance(): void {
+  #advanceCommit(): void {
     if (this.#role !== 'leader') return
     const index = this.#followers.quorumIndex
     if (index > this.#commit && this.log.termAt(index) === this.#term) this.#commit = index
   }
 
-  #lead(): void {
-    if (this.#heir !== undefined && this.#now >= this.#heir.until) this.#heir = undefined
+  #tickLeader(): void {
+    if (this.#transferTarget !== undefined && this.#now >= this.#transferTarget.until)
+      this.#transferTarget = undefined
     if (this.#now < this.#heartbeatAt) return
-    if (this.#isAtRest) return this.#restAll()
+    if (this.#isIdle) return this.#sendIdleHeartbeats()
     this.#heartbeatAt = this.#now + this.#options.heartbeatMs
-    if (!this.#followers.hasQuorum()) return this.#follow(this.#term, undefined)
-    if (this.#mayRest) return this.#restAll()
+    if (!this.#followers.hasQuorum()) return this.#becomeFollower(this.#term, undefined)
+    if (this.#canGoIdle) return this.#sendIdleHeartbeats()
     this.#followers.heartbeat()
   }
 
   /** True if there is no recent or pending work, and every responsive follower has caught up. */
-  get #mayRest(): boolean {
-    if (!this.mayAct || this.#heir !== undefined) return false
+  get #canGoIdle(): boolean {
+    if (!this.isReadyLeader || this.#transferTarget !== undefined) return false
     if (this.#busyAt + this.#options.restAfterMs > this.#now || this.#commit < this.log.last) return false
     return this.#followers.areIdle()
   }
 
-  #restAll(): void {
-    this.#isAtRest = true
+  #sendIdleHeartbeats(): void {
+    this.#isIdle = true
     this.#heartbeatAt = this.#now + this.#options.restMs
     for (const id of this.#followers.ids())
       this.#output.send(id, { type: 'rest', term: this.#term, index: this.log.last })
@@ -502,7 +506,7 @@ export class Raft {
 
   /** Returns the output collected since the last call, or undefined if there is none. */
   take(): RaftOutput | undefined {
-    this.#advance()
+    this.#advanceCommit()
     return this.#output.take(this.#term, this.#vote, this.#commit)
   }
 
@@ -516,6 +520,6 @@ export class Raft {
     this.#ownVote = undefined
     if (own.term !== this.#term || this.#role !== 'candidate') return
     this.#votes.set(this.id, true)
-    this.#count()
+    this.#countVotes()
   }
 }

@@ -13,7 +13,7 @@
  */
 
 import { invariant } from '../../../errors.ts'
-import { isExchanged, isSure, QuorumRound } from './quorum-round.ts'
+import { canRetireSet, hasAllAcknowledged, QuorumRound } from './quorum-round.ts'
 import type { Replica } from './replica.ts'
 
 export class Activation {
@@ -22,7 +22,7 @@ export class Activation {
   #since = 0
   #hasSeenOtherOwner = false
   /** True just after a long suspension. Another member may own the range now, even one that is not reachable yet. */
-  #hasJustWoken = false
+  #hasJustResumed = false
 
   constructor(replica: Replica) {
     this.#replica = replica
@@ -32,7 +32,7 @@ export class Activation {
    * Retry interval for unanswered queries. It is short at first, because the range has no owner. It is even shorter if
    * a member responded under a different view, because views converge quickly.
    */
-  get askEveryMs(): number {
+  get queryIntervalMs(): number {
     const { role, parts, round, ready } = this.#replica
     const { askMs, resendMs, unsureAfterMs, digestIdleMs } = parts.options
     // A ready replica that only lacks the former sets can poll slowly, because the member that learns them sends them.
@@ -44,21 +44,21 @@ export class Activation {
   /** Time of the next query retry, or Infinity if no round is in progress. */
   get nextAt(): number {
     const { round } = this.#replica
-    return round === undefined ? Number.POSITIVE_INFINITY : round.askedAt + this.askEveryMs
+    return round === undefined ? Number.POSITIVE_INFINITY : round.queriedAt + this.queryIntervalMs
   }
 
   begin(now: number): void {
-    const { awakeMs, wokeAt, options } = this.#replica.parts
+    const { awakeMs, resumedAt: wokeAt, options } = this.#replica.parts
     this.#replica.role = 'activating'
     this.#since = awakeMs()
-    this.#hasJustWoken = now - wokeAt() < options.unsureWhenActsMs
+    this.#hasJustResumed = now - wokeAt() < options.unsureWhenActsMs
     this.restartRound(now)
   }
 
   /** Starts a new round of queries, which invalidates all earlier responses. */
   restartRound(now: number): void {
     this.#replica.round = this.newRound(now)
-    this.#replica.outgoing.ask(now)
+    this.#replica.outgoing.sendQueries(now)
   }
 
   newRound(now: number): QuorumRound {
@@ -67,40 +67,41 @@ export class Activation {
   }
 
   /** Returns true if every change acknowledged by the current or a former replica set is applied here. */
-  isSure(round: QuorumRound): boolean {
+  isConfirmed(round: QuorumRound): boolean {
     const { list, quorum, lists, parts, applied } = this.#replica
     const all = [{ members: list, quorum }, ...lists.open]
     const isGone = (store: string): boolean => this.#isGone(store)
-    return this.#hasAllLists(round) && isSure(round, all, parts.self, applied, isGone)
+    return this.#knowsEnoughSets(round) && hasAllAcknowledged(round, all, parts.self, applied, isGone)
   }
 
   /**
    * Returns true if this member knows all of the range's replica sets, or if the members that have not responded are
    * too few to form a write quorum.
    */
-  #hasAllLists(round: QuorumRound): boolean {
+  #knowsEnoughSets(round: QuorumRound): boolean {
     const { knowsAllLists, isOnlyReplica, parts, applied } = this.#replica
     const view = parts.view()
     // An unreplicated range gets a new owner only after this member has synced its release, so there can be no unknown
     // set.
     if (knowsAllLists || (view.isKeptOnce === true && isOnlyReplica)) return true
-    let unheard = 0
+    let missingResponses = 0
     for (const store of view.roster()) {
-      const isHeard = store === parts.self || round.answers.get(store)?.viewId === round.viewId
-      if (!(isHeard && round.isAnswerApplied(store, parts.self, applied)) && !this.#isGone(store)) unheard++
+      const hasResponded = store === parts.self || round.responses.get(store)?.viewId === round.viewId
+      if (!(hasResponded && round.isResponseApplied(store, parts.self, applied)) && !this.#isGone(store))
+        missingResponses++
     }
-    return unheard < view.quorum
+    return missingResponses < view.quorum
   }
 
   /** Records that the former replica sets are fully known, and sends them to the other replicas. */
-  #learnedAllLists(): void {
+  #onAllSetsKnown(): void {
     const replica = this.#replica
     if (replica.knowsAllLists) return
     replica.knowsAllLists = true
-    this.#sendLists()
+    this.#sendFormerSets()
   }
 
-  #sendLists(): void {
+  #sendFormerSets(): void {
     const { others, outgoing } = this.#replica
     for (const store of others) outgoing.sendTail(store, 'tell', 0)
   }
@@ -111,35 +112,35 @@ export class Activation {
     const { self, host, options, startedAt } = replica.parts
     const { round, range } = replica
     invariant(round !== undefined, 'who activates has asked')
-    const sure = this.isSure(round)
+    const isCaughtUp = this.isConfirmed(round)
     // Never take over an unreplicated range unconfirmed. Only one store has its data, and that store will return.
-    if (!sure && replica.parts.view().isKeptOnce === true) return
-    const waitMs = this.#waitMs(round, sure)
+    if (!isCaughtUp && replica.parts.view().isKeptOnce === true) return
+    const waitMs = this.#waitMs(round, isCaughtUp)
     const startMs = this.#hasSeenOtherOwner ? 0 : options.unsureAfterStartMs
     const deadline = Math.max(this.#since + waitMs, startedAt + startMs)
-    if ((waitMs > 0 || !sure) && replica.parts.awakeMs() < deadline) return
+    if ((waitMs > 0 || !isCaughtUp) && replica.parts.awakeMs() < deadline) return
     // Wait for the copy to complete. Its remainder may show that a task from an earlier chunk has finished.
-    if (!replica.ready && replica.activeCopies.isComing) return
+    if (!replica.ready && replica.activeCopies.isReceivingRange) return
     if (!replica.remoteChanges.hasAllRecords() || !host.mayBegin()) return
     invariant(replica.list.includes(self), 'who acts for a range is in its list')
     replica.role = 'owner'
-    replica.unsure = !sure
+    replica.unsure = !isCaughtUp
     if (!replica.ready) replica.becomeReady(now)
     host.acquire(range, replica.unsure)
     replica.digestExchange.sendDigests()
-    if (sure) this.#learnedAllLists()
-    this.checkExchanged(now)
+    if (isCaughtUp) this.#onAllSetsKnown()
+    this.confirmAndRetire(now)
   }
 
   /** Confirms this owner and retires former replica sets once enough members have responded. */
-  checkExchanged(now: number): void {
+  confirmAndRetire(now: number): void {
     const replica = this.#replica
     const { round, parts, range } = replica
     if (round === undefined) return
-    if (replica.unsure && this.isSure(round)) {
+    if (replica.unsure && this.isConfirmed(round)) {
       replica.unsure = false
       if (!replica.handover.isSealed) parts.host.acquire(range, false)
-      this.#learnedAllLists()
+      this.#onAllSetsKnown()
     }
     if (!replica.unsure) this.#retire(round)
     if (!replica.unsure && replica.lists.open.length === 0) replica.round = undefined
@@ -152,11 +153,11 @@ export class Activation {
    */
   hasReleased(round: QuorumRound, store: string): boolean {
     const { parts, applied } = this.#replica
-    const answer = round.answers.get(store)
+    const answer = round.responses.get(store)
     if (answer === undefined || answer.active || answer.viewId !== round.viewId) return false
     // The member may have become the owner since it responded.
     if (this.#replica.peers.get(store)?.active === true) return false
-    return round.isAnswerApplied(store, parts.self, applied)
+    return round.isResponseApplied(store, parts.self, applied)
   }
 
   /** Records that another member has claimed ownership of the range. */
@@ -165,7 +166,7 @@ export class Activation {
   }
 
   /** Queries a member that has just sent its state, if activation is still waiting for it. */
-  askUnlessReleased(store: string): void {
+  queryUnlessReleased(store: string): void {
     const { role, round, outgoing } = this.#replica
     if (role === 'activating' && round !== undefined && !this.hasReleased(round, store))
       outgoing.sendTail(store, 'ask', round.number)
@@ -176,26 +177,27 @@ export class Activation {
    * a former set may be unknown. They are also added if neither this member nor any respondent is ready, because an
    * entirely new replica set may not know where the data is.
    */
-  storesToAsk(round: QuorumRound): Set<string> {
+  membersToQuery(round: QuorumRound): Set<string> {
     const { list, lists, ready, parts, applied } = this.#replica
     const stores = new Set([...list, ...lists.open.flatMap(({ members }) => members)])
-    const knowsAny = [...round.answers].some(
-      ([store, answer]) => answer.ready && round.isAnswerApplied(store, parts.self, applied),
+    const knowsAny = [...round.responses].some(
+      ([store, answer]) => answer.ready && round.isResponseApplied(store, parts.self, applied),
     )
-    if ((!ready && !knowsAny) || !this.#hasAllLists(round))
+    if ((!ready && !knowsAny) || !this.#knowsEnoughSets(round))
       for (const store of parts.view().live()) stores.add(store)
     return stores
   }
 
   /** Returns the maximum wait for live members that have not released the range, or 0 if no wait is needed. */
-  #waitMs(round: QuorumRound, sure: boolean): number {
+  #waitMs(round: QuorumRound, isCaughtUp: boolean): number {
     const { parts } = this.#replica
     const view = parts.view()
-    const live = [...this.storesToAsk(round)].filter(store => store !== parts.self && view.isLive(store))
+    const live = [...this.membersToQuery(round)].filter(store => store !== parts.self && view.isLive(store))
     // With no live member to query, waiting helps only if the view may be stale after a suspension.
-    let waitMs = sure || (live.length === 0 && !this.#hasJustWoken) ? 0 : parts.options.unsureAfterMs
+    let waitMs = isCaughtUp || (live.length === 0 && !this.#hasJustResumed) ? 0 : parts.options.unsureAfterMs
     for (const store of live)
-      if (!this.hasReleased(round, store)) waitMs = Math.max(waitMs, this.#waitMsFor(round, store, sure))
+      if (!this.hasReleased(round, store))
+        waitMs = Math.max(waitMs, this.#waitMsFor(round, store, isCaughtUp))
     return waitMs
   }
 
@@ -203,16 +205,16 @@ export class Activation {
    * Returns the maximum wait for one member (see the table in rule 4). The wait is longest if this member has no copy
    * yet or was just suspended, because it then depends entirely on its peers.
    */
-  #waitMsFor(round: QuorumRound, store: string, sure: boolean): number {
+  #waitMsFor(round: QuorumRound, store: string, isCaughtUp: boolean): number {
     const { ready, parts, peers, applied } = this.#replica
     const { unsureAfterMs, unsureWhenActsMs, unsureWhenNewMs } = parts.options
     const isConnected = parts.host.transport.isConnected(store)
-    const isHeard = round.isAnswerApplied(store, parts.self, applied)
-    if (!ready && isConnected && !isHeard) return unsureWhenNewMs
-    if (this.#hasJustWoken && !isHeard) return sure ? unsureWhenActsMs : unsureWhenNewMs
+    const hasResponded = round.isResponseApplied(store, parts.self, applied)
+    if (!ready && isConnected && !hasResponded) return unsureWhenNewMs
+    if (this.#hasJustResumed && !hasResponded) return isCaughtUp ? unsureWhenActsMs : unsureWhenNewMs
     const peer = peers.get(store)
-    const mayAct = peer?.active !== false || parts.awakeMs() - peer.releasedAt < unsureWhenActsMs
-    return (isConnected && mayAct) || !ready ? unsureWhenActsMs : unsureAfterMs
+    const mayBeOwner = peer?.active !== false || parts.awakeMs() - peer.releasedAt < unsureWhenActsMs
+    return (isConnected && mayBeOwner) || !ready ? unsureWhenActsMs : unsureAfterMs
   }
 
   /** Returns true if the member was removed, or has been `gone` long enough to be ignored. */
@@ -228,20 +230,20 @@ export class Activation {
     const isGone = (store: string): boolean => this.#isGone(store)
     // Use `synced` rather than `applied`. The tail that announces the retirement carries the synced vector, and it must
     // cover the retired set's changes (trace 78).
-    const retired = replica.lists.retire(list => isExchanged(round, list, self, replica.synced, isGone))
+    const retired = replica.lists.retire(list => canRetireSet(round, list, self, replica.synced, isGone))
     // Retain retired sets for a while. Otherwise, a member that missed the retirement would reintroduce them.
-    const isNews = retired !== replica.lists
-    const lists = isNews ? retired : retired.forget(host.clock.now() - 2 * options.goneRetireMs)
+    const hasRetiredAny = retired !== replica.lists
+    const lists = hasRetiredAny ? retired : retired.forget(host.clock.now() - 2 * options.goneRetireMs)
     if (lists === replica.lists) return
     replica.lists = lists
     replica.save()
-    if (!isNews) return
+    if (!hasRetiredAny) return
     // Announce the retirement, because an open set keeps other replicas from dropping finished records.
-    this.#sendLists()
+    this.#sendFormerSets()
   }
 }
 
 /** Returns true if any member responded under a different view than the round's. */
 function hasOtherView(round: QuorumRound | undefined): boolean {
-  return round !== undefined && [...round.answers.values()].some(({ viewId }) => viewId !== round.viewId)
+  return round !== undefined && [...round.responses.values()].some(({ viewId }) => viewId !== round.viewId)
 }

@@ -4,9 +4,9 @@
  */
 
 import type { Dot } from '../../../model/task/versions.ts'
-import type { CopyChunk, CopyEnd, CopyOffer, CopyWant, Tree } from '../messages.ts'
-import { slotAfter } from './digests.ts'
-import { type ChunkTarget, CopyReceiver, CopySender, differing, treeOf } from './range-copy.ts'
+import type { BucketHashes, CopyChunk, CopyEnd, CopyOffer, CopyRequest } from '../messages.ts'
+import { nextStaggeredTime } from './digests.ts'
+import { type ChunkTarget, CopyReceiver, CopySender, differingBuckets, hashBuckets } from './range-copy.ts'
 import type { Replica } from './replica.ts'
 
 export class ActiveCopies {
@@ -14,12 +14,12 @@ export class ActiveCopies {
   readonly #out = new Map<string, CopySender>()
   #in: CopyReceiver | undefined
   /** Time of the next comparison of record hashes. */
-  #treeAt = Number.NaN
-  #readsTree = false
+  #nextComparisonAt = Number.NaN
+  #isHashing = false
   /** When to attempt an extra comparison because a difference is suspected, or NaN if none is suspected. */
-  #doubtAt = Number.NaN
+  #extraComparisonAt = Number.NaN
   /** The hash of the version vector at which a comparison last found a difference. */
-  #differedAt: Tree['at'] | undefined
+  #differedAt: BucketHashes['at'] | undefined
 
   constructor(replica: Replica) {
     this.#replica = replica
@@ -30,16 +30,16 @@ export class ActiveCopies {
   }
 
   /** True while the whole range is being received. A repair does not count. */
-  get isComing(): boolean {
+  get isReceivingRange(): boolean {
     return this.#in?.isRepair === false
   }
 
-  get underWay(): number {
+  get inFlight(): number {
     return (this.#in === undefined ? 0 : 1) + this.#out.size
   }
 
   get isBusy(): boolean {
-    return this.#in !== undefined || this.#out.size > 0 || this.#readsTree
+    return this.#in !== undefined || this.#out.size > 0 || this.#isHashing
   }
 
   /**
@@ -47,7 +47,7 @@ export class ActiveCopies {
    * has finished on the sender, the change would create a record that stays forever, because the copy's version vector
    * covers the later changes.
    */
-  brings({ actor, n }: Dot): boolean {
+  covers({ actor, n }: Dot): boolean {
     const copy = this.#in
     return copy !== undefined && copy.buckets.length === 0 && copy.vector?.covers(actor, n) === true
   }
@@ -57,13 +57,13 @@ export class ActiveCopies {
     return this.#in === copy
   }
 
-  receive(from: string, message: CopyOffer | CopyWant | CopyEnd, now: number): void {
+  receive(from: string, message: CopyOffer | CopyRequest | CopyEnd, now: number): void {
     switch (message.type) {
       case 'copy-offer':
         if (this.#in === undefined) this.begin(from, [], now)
         break
       case 'copy-want':
-        this.#want(from, message, now)
+        this.#onChunkRequest(from, message, now)
         break
       case 'copy-end':
         if (this.#in?.from === from && this.#in.copy === message.copy) this.#in = undefined
@@ -74,18 +74,18 @@ export class ActiveCopies {
   begin(from: string, buckets: readonly number[], now: number): void {
     const { parts, range } = this.#replica
     this.#in = new CopyReceiver(parts.nextNumber(), range, from, buckets, now)
-    this.#ask(now)
+    this.#requestChunk(now)
   }
 
-  #ask(now: number): void {
+  #requestChunk(now: number): void {
     const copy = this.#in
     if (copy === undefined) return
-    copy.askedAt = now
+    copy.requestedAt = now
     this.#replica.parts.host.transport.send(copy.from, copy.want)
   }
 
-  #want(from: string, message: CopyWant, now: number): void {
-    const { parts, range, applied, holds } = this.#replica
+  #onChunkRequest(from: string, message: CopyRequest, now: number): void {
+    const { parts, range, applied, hasData: holds } = this.#replica
     const { host, options } = parts
     let sender = this.#out.get(from)
     if (sender?.copy !== message.copy && message.chunk === 0 && holds) {
@@ -94,19 +94,19 @@ export class ActiveCopies {
     }
     const end: CopyEnd = { type: 'copy-end', range, copy: message.copy }
     if (sender?.copy !== message.copy) return host.transport.send(from, end)
-    let isLate = false
+    let isAsync = false
     sender.chunk(message.chunk, host.records, options.copy, now, chunk => {
       // Send only after a sync, because the chunk may include changes that a crash would undo. The range may be deleted
       // in the meantime.
-      const give = (): void => {
+      const sendChunk = (): void => {
         if (this.#out.get(from) === sender) host.transport.send(from, chunk ?? end)
       }
-      if (this.#isSynced) return give()
-      this.#replica.afterSync.push(give)
+      if (this.#isSynced) return sendChunk()
+      this.#replica.afterSync.push(sendChunk)
       parts.touch(this.#replica)
-      if (isLate) parts.endTurn()
+      if (isAsync) parts.endTurn()
     })
-    isLate = true
+    isAsync = true
   }
 
   get #isSynced(): boolean {
@@ -120,24 +120,24 @@ export class ActiveCopies {
     const replica = this.#replica
     const { host } = replica.parts
     if (copy === undefined || !copy.accepts(from, message)) return done()
-    copy.heardAt = now
+    copy.lastProgressAt = now
     copy.syncing = true
     copy.vector = message.vector
-    const taker: ChunkTarget = {
+    const target: ChunkTarget = {
       store: host.records,
       applied: () => replica.applied,
-      isOver: () => !this.isCurrent(copy),
+      isAborted: () => !this.isCurrent(copy),
       adopted: ({ dots }) => {
         replica.orphans.adopted(dots)
         replica.hasRecords = true
         replica.parts.touch(replica)
       },
     }
-    copy.take(message, taker, outcome => {
+    copy.applyChunk(message, target, outcome => {
       if (outcome === 'bad' && this.isCurrent(copy)) this.#in = undefined
       if (outcome === 'taken') {
-        replica.settle(host.clock.monotonic())
-        replica.afterSync.push(() => this.#synced(copy, message))
+        replica.updateRole(host.clock.monotonic())
+        replica.afterSync.push(() => this.#onChunkSynced(copy, message))
         replica.parts.touch(replica)
       }
       done()
@@ -145,43 +145,43 @@ export class ActiveCopies {
   }
 
   /** Requests the next chunk, or merges the sender's version vector after the last one. */
-  #synced(copy: CopyReceiver, message: CopyChunk): void {
+  #onChunkSynced(copy: CopyReceiver, message: CopyChunk): void {
     if (!this.isCurrent(copy)) return
     const now = this.#replica.parts.host.clock.monotonic()
-    copy.heardAt = now
+    copy.lastProgressAt = now
     copy.syncing = false
     copy.chunk++
-    if (message.upTo !== undefined) return this.#ask(now)
+    if (message.upTo !== undefined) return this.#requestChunk(now)
     this.#in = undefined
     // A repair copies only some buckets, so its version vector must not be merged.
     if (copy.buckets.length > 0) return
-    this.#replica.joined(message.vector, now)
+    this.#replica.mergeCopiedVector(message.vector, now)
     this.#replica.outgoing.sendTail(copy.from, 'tell', 0)
   }
 
-  tree(from: string, message: Tree, now: number): void {
+  compareHashes(from: string, message: BucketHashes, now: number): void {
     const { synced, parts } = this.#replica
     if (synced.hash(actor => parts.host.records.nameOf(actor)) !== message.at) return
-    this.#readTree(mine => {
-      const buckets = differing(mine, message.buckets)
+    this.#hashRecords(mine => {
+      const buckets = differingBuckets(mine, message.buckets)
       if (buckets.length === 0) return
       this.begin(from, buckets, now)
       // A repair only pulls records. The sender may be the one that lacks a record, so send it this member's hashes
       // once.
-      if (this.#differedAt !== message.at) this.#doubtAt = now + parts.options.doubtMs
+      if (this.#differedAt !== message.at) this.#extraComparisonAt = now + parts.options.doubtMs
       this.#differedAt = message.at
     })
   }
 
   /** Computes the bucket hashes. Does not call `done` if the version vector changes while the records are read. */
-  #readTree(done: (sums: readonly number[]) => void): void {
+  #hashRecords(done: (sums: readonly number[]) => void): void {
     const replica = this.#replica
     const { applied, parts, range } = replica
-    if (applied !== replica.synced || this.#in !== undefined || this.#readsTree) return
-    this.#readsTree = true
-    const isStill = (): boolean => replica.applied === applied && this.#in === undefined
-    treeOf(range, parts.host.records, isStill, sums => {
-      this.#readsTree = false
+    if (applied !== replica.synced || this.#in !== undefined || this.#isHashing) return
+    this.#isHashing = true
+    const isUnchanged = (): boolean => replica.applied === applied && this.#in === undefined
+    hashBuckets(range, parts.host.records, isUnchanged, sums => {
+      this.#isHashing = false
       if (sums !== undefined) done(sums)
     })
   }
@@ -191,41 +191,42 @@ export class ActiveCopies {
     const { retryMs, patienceMs } = parts.options.copy
     const copy = this.#in
     if (copy !== undefined) {
-      if (now - copy.heardAt >= patienceMs) this.#in = undefined
-      else if (!copy.syncing && now - copy.askedAt >= retryMs) this.#ask(now)
+      if (now - copy.lastProgressAt >= patienceMs) this.#in = undefined
+      else if (!copy.syncing && now - copy.requestedAt >= retryMs) this.#requestChunk(now)
     }
     for (const [store, sender] of this.#out) if (now - sender.usedAt >= patienceMs) this.#out.delete(store)
-    this.#tickTree(now)
+    this.#tickComparison(now)
   }
 
   /** The time at which `tick` should next be called. */
   get nextAt(): number {
     const { retryMs, patienceMs } = this.#replica.parts.options.copy
-    let next = Number.isNaN(this.#treeAt) ? Number.NEGATIVE_INFINITY : this.#treeAt
-    if (this.#doubtAt < next) next = this.#doubtAt
+    let next = Number.isNaN(this.#nextComparisonAt) ? Number.NEGATIVE_INFINITY : this.#nextComparisonAt
+    if (this.#extraComparisonAt < next) next = this.#extraComparisonAt
     for (const { usedAt } of this.#out.values()) next = Math.min(next, usedAt + patienceMs)
     const copy = this.#in
     if (copy === undefined) return next
-    return Math.min(next, copy.heardAt + patienceMs, copy.syncing ? next : copy.askedAt + retryMs)
+    return Math.min(next, copy.lastProgressAt + patienceMs, copy.syncing ? next : copy.requestedAt + retryMs)
   }
 
-  #tickTree(now: number): void {
+  #tickComparison(now: number): void {
     const { parts, range, role, applied, synced } = this.#replica
     const { host, options } = parts
     if (role !== 'owner' && role !== 'replica') return
-    if (Number.isNaN(this.#treeAt)) this.#treeAt = slotAfter(now, options.treeMs, range)
-    if (host.records.takeRecreated(range)) this.#doubtAt = now + options.doubtMs
-    if (now >= this.#doubtAt) {
+    if (Number.isNaN(this.#nextComparisonAt))
+      this.#nextComparisonAt = nextStaggeredTime(now, options.treeMs, range)
+    if (host.records.takeRecreated(range)) this.#extraComparisonAt = now + options.doubtMs
+    if (now >= this.#extraComparisonAt) {
       // A task can be active on one replica and finished on another despite equal version vectors. Comparing hashes
       // requires all replicas to be in sync.
-      const isInStep = this.#replica.others.every(store => this.#replica.digestExchange.isInSync(store))
-      this.#doubtAt = isInStep ? Number.NaN : now + options.doubtMs
-      if (isInStep) this.#treeAt = now
+      const areAllInSync = this.#replica.others.every(store => this.#replica.digestExchange.isInSync(store))
+      this.#extraComparisonAt = areAllInSync ? Number.NaN : now + options.doubtMs
+      if (areAllInSync) this.#nextComparisonAt = now
     }
-    if (now < this.#treeAt || applied !== synced) return
-    this.#treeAt = slotAfter(now, options.treeMs, range)
+    if (now < this.#nextComparisonAt || applied !== synced) return
+    this.#nextComparisonAt = nextStaggeredTime(now, options.treeMs, range)
     const at = synced.hash(actor => host.records.nameOf(actor))
-    this.#readTree(buckets => {
+    this.#hashRecords(buckets => {
       for (const store of this.#replica.others)
         host.transport.send(store, { type: 'tree', range, at, buckets })
     })

@@ -9,7 +9,7 @@
  */
 
 import type { Dot } from '../../../model/task/versions.ts'
-import { BatchWriter, type ChangeBatch, lastOf, OpenBatch } from '../change-batch.ts'
+import { BatchWriter, type ChangeBatch, lastSequenceOf, OpenBatch } from '../change-batch.ts'
 import type { VersionVector } from '../version-vector.ts'
 
 export interface ChangeLogOptions {
@@ -29,7 +29,7 @@ export interface ChangeLogOptions {
  * A received batch references its frame and keeps all of it in memory. The few batches that stay longer than this are
  * copied out.
  */
-const VIEWS_MS = 2000
+const SWEEP_INTERVAL_MS = 2000
 
 export class ChangeLog {
   readonly #options: ChangeLogOptions
@@ -44,9 +44,9 @@ export class ChangeLog {
    * Time of the last sweep, the number of batches at that time, and the number of leading batches already copied out of
    * their frames.
    */
-  #lookedAt = Number.NEGATIVE_INFINITY
-  #looked = 0
-  #own = 0
+  #sweptAt = Number.NEGATIVE_INFINITY
+  #countAtSweep = 0
+  #detachedCount = 0
   /** True if the log was trimmed since the last sweep, which shows that all replicas are making progress. */
   #isTrimmed = false
 
@@ -64,7 +64,7 @@ export class ChangeLog {
   write(dot: Dot, after: readonly Dot[], bytes: Uint8Array): void {
     const end = this.#open?.end ?? 0
     const batch = this.#writer.write(this.#open, dot, after, bytes)
-    batch.goesOn = this.#isTogether
+    batch.isSentWithNext = this.#isTogether
     if (batch === this.#open) {
       this.#length++
       this.#bytes += batch.end - end
@@ -83,7 +83,7 @@ export class ChangeLog {
     } finally {
       this.#isTogether = false
       const last = this.#batches.at(-1)
-      if (last instanceof OpenBatch) last.goesOn = false
+      if (last instanceof OpenBatch) last.isSentWithNext = false
     }
   }
 
@@ -98,13 +98,13 @@ export class ChangeLog {
   }
 
   /** Drops up to `maxBatches` of the oldest batches to get back within the limits. */
-  #dropBeyond(bytesMax: number, most: number): void {
+  #dropBeyond(bytesMax: number, maxBatches: number): void {
     const { changesMax } = this.#options
     let over = 0
     // Allow 25% slack and drop in bulk. Shifting the array for every change would take quadratic time.
     if (this.#length > changesMax * 1.25 || this.#bytes > bytesMax * 1.25) {
       let [length, bytes] = [this.#length, this.#bytes]
-      while (over < most && (length > changesMax || bytes > bytesMax)) {
+      while (over < maxBatches && (length > changesMax || bytes > bytesMax)) {
         const oldest = this.#batches[over] as ChangeBatch
         length -= oldest.count
         bytes -= oldest.bytes.length
@@ -121,22 +121,38 @@ export class ChangeLog {
 
   /** Time of the next sweep, or Infinity if no batch still references a frame. */
   get nextAt(): number {
-    return this.#own < this.#batches.length ? this.#lookedAt + VIEWS_MS : Number.POSITIVE_INFINITY
+    return this.#detachedCount < this.#batches.length
+      ? this.#sweptAt + SWEEP_INTERVAL_MS
+      : Number.POSITIVE_INFINITY
   }
 
   /** Copies long-lived batches out of their frames, so the frames can be garbage collected. */
   tick(now: number): void {
-    if (now - this.#lookedAt < VIEWS_MS) return
-    this.#lookedAt = now
+    if (now - this.#sweptAt < SWEEP_INTERVAL_MS) return
+    this.#sweptAt = now
     this.#open = undefined
-    if (!this.#isTrimmed) this.#dropBeyond(this.#options.bytesMax, this.#looked)
+    if (!this.#isTrimmed) this.#dropBeyond(this.#options.bytesMax, this.#countAtSweep)
     this.#isTrimmed = false
-    for (; this.#own < this.#looked; this.#own++) {
-      const { actor, n, count, after, bytes, goesOn = false } = this.#batches[this.#own] as ChangeBatch
+    for (; this.#detachedCount < this.#countAtSweep; this.#detachedCount++) {
+      const {
+        actor,
+        n,
+        count,
+        after,
+        bytes,
+        isSentWithNext: goesOn = false,
+      } = this.#batches[this.#detachedCount] as ChangeBatch
       if (bytes.byteLength < bytes.buffer.byteLength)
-        this.#batches[this.#own] = { actor, n, count, after, bytes: bytes.slice(), goesOn }
+        this.#batches[this.#detachedCount] = {
+          actor,
+          n,
+          count,
+          after,
+          bytes: bytes.slice(),
+          isSentWithNext: goesOn,
+        }
     }
-    this.#looked = this.#batches.length
+    this.#countAtSweep = this.#batches.length
   }
 
   /** Drops the batches that all replicas have confirmed. */
@@ -144,7 +160,7 @@ export class ChangeLog {
     let covered = 0
     while (covered < this.#batches.length) {
       const batch = this.#batches[covered] as ChangeBatch
-      if (confirmed.cleanOf(batch.actor) < lastOf(batch)) break
+      if (confirmed.contiguousOf(batch.actor) < lastSequenceOf(batch)) break
       covered++
     }
     if (covered === 0) return
@@ -160,7 +176,7 @@ export class ChangeLog {
    * Returns the batches that bring a peer from `has` towards `applied`, or undefined if the log no longer has them all.
    * Stops at `bytesMax`, except to complete a group that must be sent together. Batches are never split.
    */
-  lacking(applied: VersionVector, has: VersionVector, bytesMax: number): ChangeBatch[] | undefined {
+  missingBatches(applied: VersionVector, has: VersionVector, bytesMax: number): ChangeBatch[] | undefined {
     const wanted = new Map<number, number>()
     for (const [i, actor] of applied.actors.entries()) {
       const from = has.of(actor)
@@ -173,14 +189,14 @@ export class ChangeLog {
       const batch = this.#batches[--at]
       if (batch === undefined) return undefined
       const from = wanted.get(batch.actor)
-      if (from !== undefined && batch.n <= from && from <= lastOf(batch)) left--
+      if (from !== undefined && batch.n <= from && from <= lastSequenceOf(batch)) left--
     }
     const batches: ChangeBatch[] = []
     for (let bytes = 0; at < this.#batches.length; at++) {
-      if (bytes >= bytesMax && batches.at(-1)?.goesOn !== true) break
+      if (bytes >= bytesMax && batches.at(-1)?.isSentWithNext !== true) break
       const batch = this.#batches[at] as ChangeBatch
       const from = wanted.get(batch.actor)
-      if (from === undefined || lastOf(batch) < from) continue
+      if (from === undefined || lastSequenceOf(batch) < from) continue
       batches.push(batch)
       bytes += batch.bytes.length
     }
@@ -195,7 +211,7 @@ export class ChangeLog {
     }
     this.#batches = this.#batches.slice(count)
     if (this.#batches.length === 0) this.#open = undefined
-    this.#looked = Math.max(0, this.#looked - count)
-    this.#own = Math.max(0, this.#own - count)
+    this.#countAtSweep = Math.max(0, this.#countAtSweep - count)
+    this.#detachedCount = Math.max(0, this.#detachedCount - count)
   }
 }

@@ -8,11 +8,11 @@
 import { hash32 } from '../../../lib/hash.ts'
 import type { Digest } from '../messages.ts'
 import type { VersionVector } from '../version-vector.ts'
-import type { Parts, Replica } from './replica.ts'
+import type { Replica, ReplicaParts } from './replica.ts'
 
 export class DigestExchange {
   readonly #replica: Replica
-  readonly #parts: Parts
+  readonly #parts: ReplicaParts
   #vector: VersionVector | undefined
   #ready = false
   #active = false
@@ -86,7 +86,7 @@ export class DigestExchange {
     peer.receivedState = receivedState
     peer.vectorHash = hash
     const isSame = hash === this.#hash()
-    if (isSame) peer.reports(this.#replica.synced, this.#parts.host.clock.monotonic())
+    if (isSame) peer.onReport(this.#replica.synced, this.#parts.host.clock.monotonic())
     if (isSame && wantsAnswer) this.sendDigest(from)
     return isSame
   }
@@ -126,7 +126,7 @@ function numberOf(hash: string, ready: boolean, active: boolean): number {
 /**
  * Returns the next time for a periodic job. Each range has its own offset within the period, which spreads the load.
  */
-export function slotAfter(at: number, periodMs: number, range: number): number {
+export function nextStaggeredTime(at: number, periodMs: number, range: number): number {
   const phase = ((Math.imul(range + 1, 0x9e3779b1) >>> 0) / 2 ** 32) * periodMs
   return (Math.floor((at - phase) / periodMs) + 1) * periodMs + phase
 }

@@ -74,8 +74,8 @@ export class Handover {
     }
   }
 
-  granted(grant: Grant): void {
-    const { host, options, wokeAt } = this.#replica.parts
+  onGrant(grant: Grant): void {
+    const { host, options, resumedAt: wokeAt } = this.#replica.parts
     // Ignore requests just after a suspension. The sender waits only `sealMs`, so another member may own the range by
     // now.
     if (host.clock.monotonic() - wokeAt() < options.sealMs) return
@@ -86,7 +86,7 @@ export class Handover {
   }
 
   /** Takes ownership once all of the previous owner's changes are applied. */
-  take(): void {
+  tryTakeOver(): void {
     const grant = this.#grant
     const replica = this.#replica
     if (
@@ -113,7 +113,7 @@ export class Handover {
     )
   }
 
-  activated(from: string, number: number, now: number): void {
+  onActivated(from: string, number: number, now: number): void {
     if (this.#seal?.number === number && this.#seal.to === from) this.#release(now)
   }
 
@@ -131,7 +131,7 @@ export class Handover {
     replica.role = 'replica'
     replica.round = undefined
     replica.unsure = false
-    replica.settle(now)
+    replica.updateRole(now)
     replica.digestExchange.sendDigests()
   }
 }

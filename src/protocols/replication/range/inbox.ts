@@ -35,9 +35,9 @@ export class Inbox {
   #isBusy = false
   #generation = 0
 
-  constructor(options: InboxOptions, taker: InboxHandler) {
+  constructor(options: InboxOptions, handler: InboxHandler) {
     this.#options = options
-    this.#handler = taker
+    this.#handler = handler
   }
 
   /** True while a message is waiting for a disk read. */
@@ -52,7 +52,7 @@ export class Inbox {
     if (isFull && this.#waiting.length > 0) return
     this.#waiting.push(received)
     this.#bytes += bytes
-    this.#goOn()
+    this.#drain()
   }
 
   clear(): void {
@@ -62,26 +62,26 @@ export class Inbox {
     this.#isBusy = false
   }
 
-  #goOn(): void {
+  #drain(): void {
     while (!this.#isBusy && this.#waiting.length > 0) {
       this.#isBusy = true
       const generation = this.#generation
-      let isLate = false
+      let isAsync = false
       const done = (): void => {
         if (generation !== this.#generation) return
         this.#isBusy = false
-        if (!isLate) return
-        this.#goOn()
+        if (!isAsync) return
+        this.#drain()
         this.#handler.endTurn()
       }
       const [first] = this.#waiting as [Received]
-      if (first.message.type === 'append') this.#handler.handleAppends(this.#appends(), done)
+      if (first.message.type === 'append') this.#handler.handleAppends(this.#takeAppends(), done)
       else this.#handler.handle(this.#shift(1)[0] as Received, done)
-      isLate = true
+      isAsync = true
     }
   }
 
-  #appends(): Received<Append>[] {
+  #takeAppends(): Received<Append>[] {
     const other = this.#waiting.findIndex(({ message }) => message.type !== 'append')
     return this.#shift(other < 0 ? this.#waiting.length : other) as Received<Append>[]
   }

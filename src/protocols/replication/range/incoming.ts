@@ -1,18 +1,18 @@
 /** Handles a range's incoming changes, `tail` state messages and digests. */
 
-import { readable } from '../../../lib/bytes.ts'
+import { tryDecode } from '../../../lib/bytes.ts'
 import type { Dot } from '../../../model/task/versions.ts'
-import { batchOf, type ChangeBatch, changesOf, lastOf } from '../change-batch.ts'
-import type { FormerLists } from '../former-lists.ts'
+import { batchOf, type ChangeBatch, changesOf, lastSequenceOf } from '../change-batch.ts'
+import type { FormerReplicaSets } from '../former-lists.ts'
 import type { Append, Digest, Tail } from '../messages.ts'
 import type { InboxHandler, Received } from './inbox.ts'
-import type { Parts, Replica } from './replica.ts'
+import type { Replica, ReplicaParts } from './replica.ts'
 
 const NO_DOTS: readonly Dot[] = []
 
 export class IncomingMessages implements InboxHandler {
   readonly #replica: Replica
-  readonly #parts: Parts
+  readonly #parts: ReplicaParts
 
   constructor(replica: Replica) {
     this.#replica = replica
@@ -22,19 +22,19 @@ export class IncomingMessages implements InboxHandler {
   handle({ from, message }: Received, done: () => void): void {
     const replica = this.#replica
     const now = this.#parts.host.clock.monotonic()
-    const taken = (): void => {
-      replica.received()
+    const handled = (): void => {
+      replica.afterMessage()
       done()
     }
     // Skip all further work for a redundant digest, so that an idle range stays idle.
     if (message.type === 'digest' && replica.digestExchange.isRedundant(from, message)) return done()
-    if (message.type === 'copy-chunk') return replica.activeCopies.chunk(from, message, now, taken)
-    if (message.type === 'tail') this.#tail(from, message, now)
-    else if (message.type === 'digest') this.#digest(from, message, now)
-    else if (message.type === 'tree') replica.activeCopies.tree(from, message, now)
+    if (message.type === 'copy-chunk') return replica.activeCopies.chunk(from, message, now, handled)
+    if (message.type === 'tail') this.#onTail(from, message, now)
+    else if (message.type === 'digest') this.#onDigest(from, message, now)
+    else if (message.type === 'tree') replica.activeCopies.compareHashes(from, message, now)
     else if (message.type === 'activate')
-      replica.handover.granted({ from, number: message.number, vector: message.vector })
-    taken()
+      replica.handover.onGrant({ from, number: message.number, vector: message.vector })
+    handled()
   }
 
   endTurn(): void {
@@ -53,8 +53,8 @@ export class IncomingMessages implements InboxHandler {
       for (const { message } of appends) for (const batch of message.batches) this.#addIds(batch, ids)
     const take = (): void => {
       if (generation !== this.#replica.generation) return
-      for (const { from, message } of appends) this.#append(from, message, defers)
-      this.#replica.received()
+      for (const { from, message } of appends) this.#onAppend(from, message, defers)
+      this.#replica.afterMessage()
       done()
     }
     if (defers || ids.size === 0) take()
@@ -63,38 +63,38 @@ export class IncomingMessages implements InboxHandler {
 
   #addIds(batch: ChangeBatch, ids: Set<string>): void {
     const has = this.#replica.applied.of(batch.actor)
-    if (has >= lastOf(batch)) return
+    if (has >= lastSequenceOf(batch)) return
     for (const { n, bytes } of changesOf(batch)) {
       if (n <= has) continue
-      const id = readable(() => this.#parts.host.records.idOf(bytes))
+      const id = tryDecode(() => this.#parts.host.records.idOf(bytes))
       // An unreadable change becomes a hole when it is applied.
       if (id !== undefined) ids.add(id)
     }
   }
 
-  #append(from: string, { batches }: Append, defers: boolean): void {
+  #onAppend(from: string, { batches }: Append, defers: boolean): void {
     const now = this.#parts.host.clock.monotonic()
     this.#replica.peer(from).appendedAt = now
-    let [isNews, gap] = [false, false]
+    let [needsConfirmation, gap] = [false, false]
     const take = (batch: ChangeBatch): void => {
-      if (this.#replica.applied.of(batch.actor) >= lastOf(batch)) isNews = true
-      else if (this.#follows(batch)) {
+      if (this.#replica.applied.of(batch.actor) >= lastSequenceOf(batch)) needsConfirmation = true
+      else if (this.#canApply(batch)) {
         this.#replica.remoteChanges.apply(batch, defers)
-        isNews = true
+        needsConfirmation = true
       } else gap = true
     }
     for (const batch of batches) {
-      if (!this.#isDivided(batch)) take(batch)
+      if (!this.#mustSplit(batch)) take(batch)
       else {
         for (const { actor, n, bytes } of changesOf(batch)) {
           const dot = { actor, n }
           const after = n === batch.n ? batch.after : NO_DOTS
-          if (!this.#replica.activeCopies.brings(dot)) take(batchOf(dot, after, bytes))
+          if (!this.#replica.activeCopies.covers(dot)) take(batchOf(dot, after, bytes))
         }
       }
     }
-    if (this.#replica.role === 'none') this.#replica.settle(now)
-    if (isNews) this.#replica.outgoing.confirmAfterSync(from)
+    if (this.#replica.role === 'none') this.#replica.updateRole(now)
+    if (needsConfirmation) this.#replica.outgoing.confirmAfterSync(from)
     if (gap && now - this.#replica.peer(from).askedAt >= this.#parts.options.askMs) {
       this.#replica.peer(from).askedAt = now
       this.#replica.outgoing.sendTail(from, 'tell', 0)
@@ -105,54 +105,54 @@ export class IncomingMessages implements InboxHandler {
    * Returns true if the batch must be handled change by change, because it is partly applied or may overlap an incoming
    * copy.
    */
-  #isDivided(batch: ChangeBatch): boolean {
+  #mustSplit(batch: ChangeBatch): boolean {
     const has = this.#replica.applied.of(batch.actor)
-    return (has >= batch.n && has < lastOf(batch)) || this.#replica.activeCopies.isComing
+    return (has >= batch.n && has < lastSequenceOf(batch)) || this.#replica.activeCopies.isReceivingRange
   }
 
   /** Returns true if the batch is next in its actor's sequence and its causal dependencies are applied. */
-  #follows({ actor, n, after }: ChangeBatch): boolean {
+  #canApply({ actor, n, after }: ChangeBatch): boolean {
     return this.#replica.applied.of(actor) === n - 1 && this.#replica.applied.coversAll(after)
   }
 
-  #tail(from: string, message: Tail, now: number): void {
+  #onTail(from: string, message: Tail, now: number): void {
     const { number, viewId, vector, ready, active, durable } = message
     const isSameView = viewId === this.#parts.view().id
     const peer = this.#replica.peer(from)
     peer.durable = durable
-    peer.reports(vector, now)
+    peer.onReport(vector, now)
     if (!isSameView) this.#parts.host.exchangeViews(from)
     this.#noteState(from, ready, active, now)
-    if (message.kind === 'ask' && number > 0) this.#endStandIn(from, now)
-    this.#joinLists(message.lists, now)
+    if (message.kind === 'ask' && number > 0) this.#endTemporaryOwnership(from, now)
+    this.#mergeFormerSets(message.lists, now)
     // Trust the sender's knowledge only under the same view. A different view may imply a replica set that is unknown
     // here.
     if (message.knowsAllLists && isSameView) this.#replica.knowsAllLists = true
-    if (message.kind === 'tell') this.#replica.activation.askUnlessReleased(from)
+    if (message.kind === 'tell') this.#replica.activation.queryUnlessReleased(from)
     if (message.kind === 'answer')
-      this.#replica.round?.addAnswer(from, number, { viewId, vector, ready, active, durable })
-    if (this.#replica.role === 'none') this.#replica.settle(now)
+      this.#replica.round?.addResponse(from, number, { viewId, vector, ready, active, durable })
+    if (this.#replica.role === 'none') this.#replica.updateRole(now)
     // Send no changes to a member outside the replica set, because it would only have to delete them.
     const isListed = this.#replica.list.includes(from)
     if (isListed) this.#replica.outgoing.sendChanges(from, now)
     if (message.kind === 'ask')
       this.#replica.afterSync.push(() => this.#replica.outgoing.answer(from, number))
     else if (message.kind === 'tell' && !this.#replica.applied.contains(vector))
-      this.#replica.outgoing.askBack(from, now)
+      this.#replica.outgoing.requestVector(from, now)
   }
 
-  #joinLists(others: FormerLists, now: number): void {
+  #mergeFormerSets(others: FormerReplicaSets, now: number): void {
     const before = this.#replica.lists
     const lists = before.join(others)
     if (lists === before) return
     this.#replica.lists = lists
-    if (this.#replica.list.includes(this.#parts.self) || this.#replica.holds) this.#replica.save()
+    if (this.#replica.list.includes(this.#parts.self) || this.#replica.hasData) this.#replica.save()
     // Start a new round if an unretired former set has appeared, because earlier responses did not account for it.
     if (this.#replica.role === 'owner' && lists.open.some(list => !before.all.includes(list)))
       this.#replica.round = this.#replica.activation.newRound(now)
   }
 
-  #digest(from: string, digest: Digest, now: number): void {
+  #onDigest(from: string, digest: Digest, now: number): void {
     this.#noteState(from, digest.ready, digest.active, now)
     const peer = this.#replica.peer(from)
     const differedBefore = peer.differs
@@ -160,10 +160,10 @@ export class IncomingMessages implements InboxHandler {
     if (!peer.differs || this.#waitsForOwner(from, differedBefore, now)) return
     // Different vectors are normal while changes are in flight. However, changes that only the peer has must be
     // requested, such as a run that ended on a former owner (trace 77).
-    const { appendedAt, resendAt, reported: said } = peer
-    const hasMore = said !== undefined && !this.#replica.applied.contains(said)
+    const { appendedAt, resendAt, reported: peerVector } = peer
+    const hasMore = peerVector !== undefined && !this.#replica.applied.contains(peerVector)
     if ((now >= resendAt || hasMore) && now - appendedAt >= this.#parts.options.digestMs)
-      this.#replica.outgoing.askBack(from, now)
+      this.#replica.outgoing.requestVector(from, now)
   }
 
   /**
@@ -188,34 +188,34 @@ export class IncomingMessages implements InboxHandler {
     if (active && from === this.#replica.owner()) this.#replica.overdueCheck.reset()
     const yields =
       active &&
-      this.#replica.standIn &&
+      this.#replica.isTemporaryOwner &&
       this.#replica.list.indexOf(from) < this.#replica.list.indexOf(this.#parts.self)
-    if (yields) this.#replica.standIn = false
+    if (yields) this.#replica.isTemporaryOwner = false
     if (peer.ready === ready && !yields) return
     peer.ready = ready
-    this.#replica.settle(now)
+    this.#replica.updateRole(now)
   }
 
   /** Records the time at which a peer that was, or may have been, the owner denies ownership. */
   #noteRelease(from: string): void {
     const peer = this.#replica.peer(from)
-    const mayHaveActed = peer.active ?? this.#replica.role === 'activating'
-    if (mayHaveActed) peer.noteRelease(this.#parts.awakeMs())
+    const mayHaveOwned = peer.active ?? this.#replica.role === 'activating'
+    if (mayHaveOwned) peer.noteRelease(this.#parts.awakeMs())
   }
 
   /** Ends temporary ownership when the view's owner sends an activation query. */
-  #endStandIn(from: string, now: number): void {
-    if (!this.#replica.standIn || from !== this.#replica.ownerByView()) return
-    this.#replica.standIn = false
-    this.#replica.settle(now)
+  #endTemporaryOwnership(from: string, now: number): void {
+    if (!this.#replica.isTemporaryOwner || from !== this.#replica.ownerByView()) return
+    this.#replica.isTemporaryOwner = false
+    this.#replica.updateRole(now)
   }
 
-  disown(from: string): void {
+  denyOwnership(from: string): void {
     const viewId = this.#parts.view().id
     this.#parts.host.transport.send(from, { type: 'disown', range: this.#replica.range, viewId })
   }
 
-  disowned(from: string, viewId: string, now: number): void {
+  onOwnershipDenied(from: string, viewId: string, now: number): void {
     const { self, host, options } = this.#parts
     const mine = this.#parts.view().id
     // A `disown` normally comes long after the release, so treat the release as recent only during activation.
@@ -223,9 +223,9 @@ export class IncomingMessages implements InboxHandler {
     this.#replica.peer(from).active = false
     if (from !== this.#replica.owner() || this.#replica.role !== 'replica') return
     if (viewId !== mine) host.exchangeViews(from)
-    if (!this.#replica.overdueCheck.disowned(mine, now, options.overdueMs)) return
+    if (!this.#replica.overdueCheck.recordDenial(mine, now, options.overdueMs)) return
     if (!this.#parts.view().isLive(self)) return
-    this.#replica.standIn = true
-    this.#replica.settle(now)
+    this.#replica.isTemporaryOwner = true
+    this.#replica.updateRole(now)
   }
 }

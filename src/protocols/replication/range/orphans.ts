@@ -35,7 +35,7 @@ export class Orphans {
   readonly #wanted = new Map<string, Dot & { readonly since: number }>()
   #adopted: Dot[] = []
   #lost: Dot[] = []
-  #reads = false
+  #isSearching = false
 
   constructor(replica: Replica) {
     this.#replica = replica
@@ -50,7 +50,7 @@ export class Orphans {
   }
 
   /** Records that a caller awaits the replication of this change. */
-  wants({ actor, n }: Dot): void {
+  noteAwaited({ actor, n }: Dot): void {
     const { applied, parts } = this.#replica
     if (applied.covers(actor, n) || this.#wanted.size >= WANTED_MAX) return
     const key = `${actor} ${n}`
@@ -75,45 +75,45 @@ export class Orphans {
       this.#lost.length = 0
     }
     // Do not search during an incoming copy, because its version vector may cover the changes.
-    if (this.#wanted.size === 0 || this.#reads || activeCopies.isComing) return
+    if (this.#wanted.size === 0 || this.#isSearching || activeCopies.isReceivingRange) return
     const late = [...this.#wanted.values()].filter(({ since }) => now - since >= parts.options.resendMs * 2)
-    for (const dot of late.toSorted((a, b) => a.n - b.n)) if (has(this.#adopted, dot)) this.#claim(dot)
-    if (late.length > 0) this.#look(late)
+    for (const dot of late.toSorted((a, b) => a.n - b.n)) if (has(this.#adopted, dot)) this.#markApplied(dot)
+    if (late.length > 0) this.#search(late)
   }
 
-  #look(dots: readonly Dot[]): void {
+  #search(dots: readonly Dot[]): void {
     const { range, generation, parts } = this.#replica
-    this.#reads = true
+    this.#isSearching = true
     let missing = dots
     walkPages(parts.host.records, range, undefined, PAGE, (heads, isLast) => {
-      const goesOn = generation === this.#replica.generation && this.#replica.role === 'owner'
-      if (goesOn)
+      const isCurrent = generation === this.#replica.generation && this.#replica.role === 'owner'
+      if (isCurrent)
         for (const head of heads)
           for (const dot of head.dots) {
             if (!has(missing, dot)) continue
-            this.#claim(dot)
+            this.#markApplied(dot)
             missing = missing.filter(each => !has([dot], each))
           }
-      if (goesOn && !isLast) return true
-      this.#reads = false
-      if (goesOn) this.#giveUp(missing)
+      if (isCurrent && !isLast) return true
+      this.#isSearching = false
+      if (isCurrent) this.#markLost(missing)
       for (const { actor, n } of dots) this.#wanted.delete(`${actor} ${n}`)
       parts.endTurn()
       return false
     })
   }
 
-  #giveUp(dots: readonly Dot[]): void {
+  #markLost(dots: readonly Dot[]): void {
     const { applied, unsure, activeCopies } = this.#replica
-    if (unsure || activeCopies.isComing) return
+    if (unsure || activeCopies.isReceivingRange) return
     const lost = dots.filter(({ actor, n }) => !applied.covers(actor, n))
     this.#lost = [...this.#lost, ...lost].slice(-LOST_MAX)
   }
 
-  #claim({ actor, n }: Dot): void {
+  #markApplied({ actor, n }: Dot): void {
     const { applied, parts } = this.#replica
     if (applied.covers(actor, n) || n - applied.of(actor) > HOLES_MAX) return
-    this.#replica.joined(applied.withAlone(actor, n), parts.host.clock.monotonic())
+    this.#replica.mergeCopiedVector(applied.withSingleChange(actor, n), parts.host.clock.monotonic())
     parts.touch(this.#replica)
   }
 
@@ -121,7 +121,7 @@ export class Orphans {
     this.#lost = []
     this.#adopted = []
     this.#wanted.clear()
-    this.#reads = false
+    this.#isSearching = false
   }
 }
 

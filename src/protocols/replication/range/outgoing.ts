@@ -1,14 +1,14 @@
 /** Sends and retransmits a range's changes, confirmations and `tail` state messages. */
 
 import type { Tail } from '../messages.ts'
-import type { Parts, Replica } from './replica.ts'
+import type { Replica, ReplicaParts } from './replica.ts'
 
 /** After this many retransmissions of the same changes, a range copy is offered instead. */
 const RESENDS_MAX = 8
 
 export class OutgoingMessages {
   readonly #replica: Replica
-  readonly #parts: Parts
+  readonly #parts: ReplicaParts
 
   /** The peers that sent changes in this turn, and the `afterSync` array that holds their confirmation callback. */
   #senders = new Set<string>()
@@ -24,7 +24,7 @@ export class OutgoingMessages {
   }
 
   /** Requests a member's version vector, at most once per `askMs`. */
-  askBack(from: string, now: number): void {
+  requestVector(from: string, now: number): void {
     const peer = this.#replica.peer(from)
     if (now - peer.askedAt < this.#parts.options.askMs) return
     peer.askedAt = now
@@ -36,7 +36,7 @@ export class OutgoingMessages {
     const { host, options } = this.#parts
     const peer = this.#replica.peer(to)
     if (peer.confirmed !== undefined && peer.sent.contains(this.#replica.applied)) return
-    const batches = this.#replica.log.lacking(this.#replica.applied, peer.sent, options.appendBytesMax)
+    const batches = this.#replica.log.missingBatches(this.#replica.applied, peer.sent, options.appendBytesMax)
     if (batches === undefined) {
       if (peer.confirmed === undefined || now - peer.copyOfferedAt < options.resendMs) return
       peer.copyOfferedAt = now
@@ -88,11 +88,11 @@ export class OutgoingMessages {
   /** Delays responses until the final changes that this member wrote as the owner are synced. */
   ownershipReleased(): void {
     const { generation, afterSync } = this.#replica
-    const ceasing = { generation, answers: [] as Array<() => void> }
-    this.#releasing = ceasing
+    const releasing = { generation, answers: [] as Array<() => void> }
+    this.#releasing = releasing
     afterSync.push(() => {
-      if (this.#releasing === ceasing) this.#releasing = undefined
-      for (const answer of ceasing.answers) answer()
+      if (this.#releasing === releasing) this.#releasing = undefined
+      for (const answer of releasing.answers) answer()
     })
     this.#parts.touch(this.#replica)
   }
@@ -107,35 +107,35 @@ export class OutgoingMessages {
     else this.sendTail(to, 'answer', number)
   }
 
-  ask(now: number): void {
+  sendQueries(now: number): void {
     const round = this.#replica.round
     if (round === undefined) return
-    round.askedAt = now
+    round.queriedAt = now
     const { self } = this.#parts
     const view = this.#parts.view()
     const isActivating = this.#replica.role === 'activating'
     // An owner must also query former replica sets. Other roles need responses only from the current set.
     const isOwner = isActivating || this.#replica.role === 'owner'
-    const stores = isOwner ? this.#replica.activation.storesToAsk(round) : new Set(this.#replica.list)
+    const stores = isOwner ? this.#replica.activation.membersToQuery(round) : new Set(this.#replica.list)
     // An owner needs only one response per member. Other roles keep querying, because an earlier response may predate
     // its sender's ownership.
     for (const store of stores) {
       if (store === self || !view.isLive(store)) continue
-      if (this.#replica.role === 'owner' && round.isAnswerApplied(store, self, this.#replica.applied))
+      if (this.#replica.role === 'owner' && round.isResponseApplied(store, self, this.#replica.applied))
         continue
       if (isActivating && this.#replica.activation.hasReleased(round, store)) continue
       this.sendTail(store, 'ask', round.number)
     }
   }
 
-  get #pushes(): boolean {
+  get #shouldPushChanges(): boolean {
     return this.#replica.role === 'owner' || this.#replica.role === 'outside'
   }
 
   /** Time of the next retransmission, or Infinity if none is needed. */
   get nextAt(): number {
     let next = Number.POSITIVE_INFINITY
-    if (!this.#pushes) return next
+    if (!this.#shouldPushChanges) return next
     const { others, applied } = this.#replica
     for (const store of others) {
       const peer = this.#replica.peer(store)
@@ -145,13 +145,13 @@ export class OutgoingMessages {
   }
 
   tickPeers(now: number): void {
-    if (!this.#pushes) return
+    if (!this.#shouldPushChanges) return
     const { options } = this.#parts
     for (const store of this.#replica.others) {
       const peer = this.#replica.peer(store)
       if (now < peer.resendAt || peer.has(this.#replica.applied)) continue
       peer.resendAt = now + peer.confirmTimeoutMs(options.resendMs)
-      if (peer.confirmed === undefined) this.askBack(store, now)
+      if (peer.confirmed === undefined) this.requestVector(store, now)
       else {
         peer.resetSent()
         // The peer may lack a dependency that now exists only in a record. Only a copy can deliver it.

@@ -1,7 +1,7 @@
 /** Tracks one peer's replication progress for one range: the changes that it has synced, and those in flight. */
 
 import type { Dot } from '../../../model/task/versions.ts'
-import { type ChangeBatch, lastOf } from '../change-batch.ts'
+import { type ChangeBatch, lastSequenceOf } from '../change-batch.ts'
 import { VersionVector } from '../version-vector.ts'
 
 /** Upper limit for the adaptive retransmission timeout. */
@@ -74,7 +74,7 @@ export class PeerProgress {
    * Replaces the peer's version vector, even with a lower one. Recently sent changes still count as in flight.
    * Otherwise, a slow peer would receive them again after every report.
    */
-  reports(vector: VersionVector, now: number): void {
+  onReport(vector: VersionVector, now: number): void {
     if (this.confirmed?.contains(vector) !== true) this.resends = 0
     this.confirmed = vector
     this.reported = vector
@@ -91,7 +91,7 @@ export class PeerProgress {
    * later sends. Progress on other changes extends nothing, because other writers' changes can arrive while this
    * member's are lost (trace 65).
    */
-  confirms(vector: VersionVector, now: number, resendMs: number): void {
+  onConfirmation(vector: VersionVector, now: number, resendMs: number): void {
     this.reported = vector
     const before = this.confirmed
     if (before?.contains(vector) === true) return
@@ -147,7 +147,7 @@ export class PeerProgress {
     let more: Map<number, number> | undefined
     for (const batch of batches) {
       const { actor } = batch
-      const n = lastOf(batch)
+      const n = lastSequenceOf(batch)
       const i = actors.indexOf(actor)
       if (i >= 0) reached[i] = n
       else {

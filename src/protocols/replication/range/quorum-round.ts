@@ -4,11 +4,11 @@
  * delete a range. A range has at most one round at a time.
  */
 
-import type { FormerList } from '../former-lists.ts'
+import type { FormerReplicaSet } from '../former-lists.ts'
 import type { ReplicationView } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
 
-interface TailAnswer {
+interface TailResponse {
   readonly viewId: string
   /** The version vector that the member had synced when it responded. */
   readonly vector: VersionVector
@@ -18,7 +18,7 @@ interface TailAnswer {
 }
 
 /** A replica set to query, with its write quorum. */
-interface Asked {
+interface QueriedSet {
   readonly members: readonly string[]
   readonly quorum: number
 }
@@ -27,8 +27,8 @@ export class QuorumRound {
   readonly number: number
   readonly viewId: string
   readonly startedAt: number
-  askedAt = Number.NEGATIVE_INFINITY
-  readonly answers = new Map<string, TailAnswer>()
+  queriedAt = Number.NEGATIVE_INFINITY
+  readonly responses = new Map<string, TailResponse>()
 
   constructor(number: number, viewId: string, startedAt: number) {
     this.number = number
@@ -36,17 +36,17 @@ export class QuorumRound {
     this.startedAt = startedAt
   }
 
-  addAnswer(store: string, number: number, answer: TailAnswer): boolean {
+  addResponse(store: string, number: number, response: TailResponse): boolean {
     if (number !== this.number) return false
-    this.answers.set(store, answer)
+    this.responses.set(store, response)
     return true
   }
 
   /** Returns true if the member has responded and all changes that it reported are applied here. */
-  isAnswerApplied(store: string, self: string, applied: VersionVector): boolean {
+  isResponseApplied(store: string, self: string, applied: VersionVector): boolean {
     if (store === self) return true
-    const answer = this.answers.get(store)
-    return answer !== undefined && applied.contains(answer.vector)
+    const response = this.responses.get(store)
+    return response !== undefined && applied.contains(response.vector)
   }
 }
 
@@ -54,7 +54,7 @@ export class QuorumRound {
  * Returns the number of responses that overlaps every possible write quorum of the set (docs/internals/replication.md,
  * rule 4). A set smaller than W had no quorum, but still requires one response.
  */
-export function answersNeeded({ members, quorum }: Asked): number {
+export function responsesNeeded({ members, quorum }: QueriedSet): number {
   return Math.max(1, members.length - quorum + 1)
 }
 
@@ -62,17 +62,17 @@ export function answersNeeded({ members, quorum }: Asked): number {
  * Returns true if every change acknowledged by these replica sets is applied here. If too many members of a set are
  * gone, the changes of all remaining members suffice.
  */
-export function isSure(
+export function hasAllAcknowledged(
   round: QuorumRound,
-  lists: readonly Asked[],
+  lists: readonly QueriedSet[],
   self: string,
   applied: VersionVector,
   isGone: (store: string) => boolean,
 ): boolean {
   return lists.every(list => {
-    const heard = list.members.filter(store => round.isAnswerApplied(store, self, applied))
-    if (heard.length >= answersNeeded(list)) return true
-    return list.members.every(store => heard.includes(store) || isGone(store))
+    const responded = list.members.filter(store => round.isResponseApplied(store, self, applied))
+    if (responded.length >= responsesNeeded(list)) return true
+    return list.members.every(store => responded.includes(store) || isGone(store))
   })
 }
 
@@ -80,14 +80,14 @@ export function isSure(
  * Returns true if every member of the former set has either responded with changes that are now applied, or is
  * permanently gone.
  */
-export function isExchanged(
+export function canRetireSet(
   round: QuorumRound,
-  list: FormerList,
+  list: FormerReplicaSet,
   self: string,
   applied: VersionVector,
   isGone: (store: string) => boolean,
 ): boolean {
-  return list.members.every(store => round.isAnswerApplied(store, self, applied) || isGone(store))
+  return list.members.every(store => round.isResponseApplied(store, self, applied) || isGone(store))
 }
 
 // --- Deleting a range (docs/internals/replication.md, rule 7). A member outside the replica set keeps its data until
@@ -133,10 +133,10 @@ export function mayDelete(round: QuorumRound, view: DeletionView, self: string):
   const { viewId, list, quorum, applied, synced, isBusy, durable, leaves } = view
   if (isBusy || list.length === 0 || list.includes(self)) return false
   if (round.viewId !== viewId || !synced.contains(applied)) return false
-  const disks = list.filter(store => round.answers.get(store)?.durable === true).length
+  const disks = list.filter(store => round.responses.get(store)?.durable === true).length
   if (durable && !leaves && disks < quorum) return false
   return list.every(store => {
-    const answer = round.answers.get(store)
-    return answer !== undefined && answer.viewId === viewId && answer.vector.contains(applied)
+    const response = round.responses.get(store)
+    return response !== undefined && response.viewId === viewId && response.vector.contains(applied)
   })
 }

@@ -6,7 +6,7 @@
 
 import { CorruptBytes } from '../../../lib/bytes.ts'
 import type { Dot } from '../../../model/task/versions.ts'
-import { batchOf, type ChangeBatch, changesOf, lastOf } from '../change-batch.ts'
+import { batchOf, type ChangeBatch, changesOf, lastSequenceOf } from '../change-batch.ts'
 import type { RangeState } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
 import type { Replica } from './replica.ts'
@@ -18,8 +18,8 @@ export class RemoteChanges {
   /**
    * True if attempts from this member's time as owner may still be running. They must see remote changes immediately.
    */
-  #mayRun = false
-  #isMaking = false
+  #mayHaveAttempts = false
+  #isApplyingDeferred = false
 
   constructor(replica: Replica, own: RangeWriter, saved: SavedState) {
     this.#replica = replica
@@ -31,13 +31,13 @@ export class RemoteChanges {
   get defers(): boolean {
     const { role, range, parts } = this.#replica
     if ((role !== 'replica' && role !== 'outside') || !parts.host.records.mayDefer()) return false
-    if (this.#mayRun) this.#mayRun = parts.host.runs.isBusy(range)
-    return !this.#mayRun
+    if (this.#mayHaveAttempts) this.#mayHaveAttempts = parts.host.runs.isBusy(range)
+    return !this.#mayHaveAttempts
   }
 
   /** Call when this member stops owning the range. */
   ownershipReleased(): void {
-    this.#mayRun = true
+    this.#mayHaveAttempts = true
   }
 
   /**
@@ -47,17 +47,17 @@ export class RemoteChanges {
   hasAllRecords(): boolean {
     const { range, generation, parts } = this.#replica
     if (!parts.host.records.hasDeferred(range)) return true
-    if (this.#isMaking) return false
-    this.#isMaking = true
-    let isLate = false
+    if (this.#isApplyingDeferred) return false
+    this.#isApplyingDeferred = true
+    let isAsync = false
     parts.host.records.load(range, [], () => {
-      this.#isMaking = false
-      if (!isLate || generation !== this.#replica.generation) return
-      this.#replica.received()
+      this.#isApplyingDeferred = false
+      if (!isAsync || generation !== this.#replica.generation) return
+      this.#replica.afterMessage()
       parts.endTurn()
     })
-    isLate = true
-    return !this.#isMaking
+    isAsync = true
+    return !this.#isApplyingDeferred
   }
 
   /**
@@ -69,10 +69,11 @@ export class RemoteChanges {
     if (!this.#saved.isSaved) replica.save()
     if (defers) {
       replica.parts.host.records.defer(replica.range, batch)
-      replica.applied = replica.applied.advance(actor, n, lastOf(batch))
+      replica.applied = replica.applied.advance(actor, n, lastSequenceOf(batch))
       replica.log.push(batch)
     } else this.#applyEach(batch)
-    if (replica.applied.cleanOf(actor) === lastOf(batch)) this.#writer.addCause(actor, lastOf(batch))
+    if (replica.applied.contiguousOf(actor) === lastSequenceOf(batch))
+      this.#writer.addCause(actor, lastSequenceOf(batch))
     replica.hasRecords = true
   }
 
@@ -80,9 +81,9 @@ export class RemoteChanges {
   publish(batch: ChangeBatch, apply: () => void): void {
     const replica = this.#replica
     apply()
-    replica.applied = replica.applied.advance(batch.actor, batch.n, lastOf(batch))
+    replica.applied = replica.applied.advance(batch.actor, batch.n, lastSequenceOf(batch))
     replica.log.push(batch)
-    this.#writer.addCause(batch.actor, replica.applied.cleanOf(batch.actor))
+    this.#writer.addCause(batch.actor, replica.applied.contiguousOf(batch.actor))
     replica.parts.touch(replica)
   }
 
@@ -108,11 +109,11 @@ export class RemoteChanges {
   }
 
   /** Turns a deferred change into a hole after it has failed to decode. */
-  unreadable(actor: number, n: number): void {
+  markUnreadable(actor: number, n: number): void {
     const replica = this.#replica
     replica.applied = replica.applied.withHoleAt(actor, n)
     replica.synced = replica.synced.withHoleAt(actor, n)
-    this.#writer.limitCause(actor, replica.applied.cleanOf(actor))
+    this.#writer.limitCause(actor, replica.applied.contiguousOf(actor))
     replica.save()
     replica.parts.host.hole(replica.range, actor, n)
     replica.parts.touch(replica)
@@ -199,7 +200,7 @@ export class SavedState {
   save(): void {
     this.#isSaved = true
     const { parts, range } = this.#replica
-    parts.host.records.saveState(range, this.now() as RangeState)
+    parts.host.records.saveState(range, this.current() as RangeState)
     parts.touch(this.#replica)
   }
 
@@ -207,7 +208,7 @@ export class SavedState {
    * Returns the current state, or undefined if the range has no stored state. The same object is returned until the
    * state changes.
    */
-  now(): RangeState | undefined {
+  current(): RangeState | undefined {
     if (!this.#isSaved) return undefined
     const { applied: vector, lists, list, quorum, ready } = this.#replica
     const last = this.#last

@@ -15,7 +15,7 @@
 
 import { CorruptBytes } from '../../../lib/bytes.ts'
 import { hash32 } from '../../../lib/hash.ts'
-import { BUCKETS, type CopyChunk, type CopyWant } from '../messages.ts'
+import { BUCKETS, type CopyChunk, type CopyRequest } from '../messages.ts'
 import type { RecordHead, ReplicaRecords } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
 
@@ -40,10 +40,10 @@ export class CopySender {
   readonly vector: VersionVector
   readonly #buckets: ReadonlySet<number>
   #chunk: CopyChunk | undefined
-  #reads = false
+  #isReading = false
   usedAt: number
 
-  constructor(want: CopyWant, vector: VersionVector, now: number) {
+  constructor(want: CopyRequest, vector: VersionVector, now: number) {
     this.copy = want.copy
     this.range = want.range
     this.vector = vector
@@ -60,23 +60,23 @@ export class CopySender {
     store: ReplicaRecords,
     options: CopyOptions,
     now: number,
-    give: (chunk: CopyChunk | undefined) => void,
+    onChunk: (chunk: CopyChunk | undefined) => void,
   ): void {
     this.usedAt = now
     const last = this.#chunk
-    if (last !== undefined && number === last.chunk) return give(last)
+    if (last !== undefined && number === last.chunk) return onChunk(last)
     if (number !== (last?.chunk ?? -1) + 1 || (last !== undefined && last.upTo === undefined))
-      return give(undefined)
-    if (this.#reads) return
-    this.#reads = true
-    this.#make(number, last?.upTo ?? '', store, options, chunk => {
-      this.#reads = false
+      return onChunk(undefined)
+    if (this.#isReading) return
+    this.#isReading = true
+    this.#buildChunk(number, last?.upTo ?? '', store, options, chunk => {
+      this.#isReading = false
       this.#chunk = chunk
-      give(chunk)
+      onChunk(chunk)
     })
   }
 
-  #make(
+  #buildChunk(
     number: number,
     after: string,
     store: ReplicaRecords,
@@ -89,7 +89,7 @@ export class CopySender {
     let bytes = 0
     let upTo: string | undefined = after
     const isFull = (): boolean => records.length >= chunkRecordsMax || bytes >= chunkBytesMax
-    const limit = pageLike(this.#chunk?.records ?? [], Math.min(chunkRecordsMax, SENT_PAGE))
+    const limit = pageSizeFor(this.#chunk?.records ?? [], Math.min(chunkRecordsMax, SENT_PAGE))
     walkPages(store, range, after === '' ? undefined : after, limit, (heads, isLast) => {
       for (const { id } of heads) {
         if (isFull()) break
@@ -117,7 +117,7 @@ export interface ChunkTarget {
   readonly store: ReplicaRecords
   /** Returns the receiver's current version vector. */
   applied(): VersionVector
-  isOver(): boolean
+  isAborted(): boolean
   adopted(head: RecordHead): void
 }
 
@@ -132,15 +132,15 @@ export class CopyReceiver {
   vector: VersionVector | undefined
   /** True while a chunk is being applied or synced, before the next one is requested. */
   syncing = false
-  askedAt = Number.NEGATIVE_INFINITY
-  heardAt: number
+  requestedAt = Number.NEGATIVE_INFINITY
+  lastProgressAt: number
 
   constructor(copy: number, range: number, from: string, buckets: readonly number[], now: number) {
     this.copy = copy
     this.range = range
     this.from = from
     this.buckets = buckets
-    this.heardAt = now
+    this.lastProgressAt = now
   }
 
   /**
@@ -151,7 +151,7 @@ export class CopyReceiver {
     return this.buckets.length > 0
   }
 
-  get want(): CopyWant {
+  get want(): CopyRequest {
     const { range, copy, chunk, buckets } = this
     return { type: 'copy-want', range, copy, chunk, buckets }
   }
@@ -166,30 +166,30 @@ export class CopyReceiver {
    * made after loading, because changes continue during reads. In a repair, an active record wins over a missing one.
    * Stops if the copy is aborted.
    */
-  take(message: CopyChunk, taker: ChunkTarget, done: (outcome: ChunkOutcome) => void): void {
+  applyChunk(message: CopyChunk, target: ChunkTarget, done: (outcome: ChunkOutcome) => void): void {
     const { range, after, upTo } = message
-    const { store } = taker
+    const { store } = target
     const heads = headsOf(message, store)
     if (heads === undefined) return done('bad')
     const ids = heads.map(({ id }) => id)
     store.load(range, ids, () => {
-      if (taker.isOver()) return done('over')
-      if (!this.#adopt(message, heads, taker)) return done('bad')
-      const brought = new Set(ids)
+      if (target.isAborted()) return done('over')
+      if (!this.#adopt(message, heads, target)) return done('bad')
+      const copiedIds = new Set(ids)
       walkPages(
         store,
         range,
         after === '' ? undefined : after,
-        pageLike(message.records, PAGE),
+        pageSizeFor(message.records, PAGE),
         (page, isLast) => {
-          if (taker.isOver()) {
+          if (target.isAborted()) {
             done('over')
             return false
           }
-          const isThrough = this.#compare(message, page, brought, store) || isLast
-          if (isThrough && upTo === undefined) store.adoptExtras(range, message.extras)
-          if (isThrough) done('taken')
-          return !isThrough
+          const isComplete = this.#dropFinished(message, page, copiedIds, store) || isLast
+          if (isComplete && upTo === undefined) store.adoptExtras(range, message.extras)
+          if (isComplete) done('taken')
+          return !isComplete
         },
       )
     })
@@ -204,16 +204,16 @@ export class CopyReceiver {
     return vector.coversAll(definedBy === undefined ? dots : [definedBy])
   }
 
-  #adopt({ range, vector, records }: CopyChunk, heads: readonly RecordHead[], taker: ChunkTarget): boolean {
-    const { store } = taker
+  #adopt({ range, vector, records }: CopyChunk, heads: readonly RecordHead[], target: ChunkTarget): boolean {
+    const { store } = target
     try {
       for (const [i, head] of heads.entries()) {
         const { id, ended } = head
-        const applied = taker.applied()
+        const applied = target.applied()
         const isLost = this.isRepair && !ended && vector.equals(applied)
         if (!store.hasRecord(range, id) && this.hasEndedAt(applied, head) && !isLost) continue
         store.adopt(range, records[i] as Uint8Array, { sender: vector, receiver: applied })
-        taker.adopted(head)
+        target.adopted(head)
       }
       return true
     } catch (error) {
@@ -225,16 +225,16 @@ export class CopyReceiver {
   /**
    * Drops local records that have finished on the sender. Returns true if the page extends past the end of the chunk.
    */
-  #compare(
+  #dropFinished(
     { range, upTo, vector }: CopyChunk,
     page: readonly RecordHead[],
-    brought: ReadonlySet<string>,
+    copiedIds: ReadonlySet<string>,
     store: ReplicaRecords,
   ): boolean {
     for (const head of page) {
       const { id, ended } = head
       if (upTo !== undefined && id > upTo) return true
-      if (brought.has(id) || (this.buckets.length > 0 && !this.buckets.includes(bucketOf(id)))) continue
+      if (copiedIds.has(id) || (this.buckets.length > 0 && !this.buckets.includes(bucketOf(id)))) continue
       // Keep the active record. At equal version vectors, its absence means that the sender has lost it.
       if (this.isRepair && !ended) continue
       if (this.hasEndedAt(vector, head)) store.drop(range, id)
@@ -264,9 +264,9 @@ const NO_BYTES = new Uint8Array(0)
  * Chooses a page size from the size of the preceding records. Large records, such as a run's result chunks, are
  * adjacent, so full pages would read them many times.
  */
-function pageLike(records: readonly Uint8Array[], most: number): number {
+function pageSizeFor(records: readonly Uint8Array[], maxSize: number): number {
   const bytes = records.reduce((sum, { length }) => sum + length, 0)
-  return bytes === 0 ? most : Math.min(most, Math.ceil((PAGE_BYTES * records.length) / bytes))
+  return bytes === 0 ? maxSize : Math.min(maxSize, Math.ceil((PAGE_BYTES * records.length) / bytes))
 }
 
 // --- Anti-entropy (docs/internals/replication.md, rule 12). Hashes of the active records' IDs and dots find
@@ -276,15 +276,15 @@ function pageLike(records: readonly Uint8Array[], most: number): number {
 /**
  * Computes an unsigned 32-bit hash for each bucket. Passes undefined to `done` if the records change during the scan.
  */
-export function treeOf(
+export function hashBuckets(
   range: number,
   store: ReplicaRecords,
-  isStill: () => boolean,
+  isUnchanged: () => boolean,
   done: (sums: readonly number[] | undefined) => void,
 ): void {
   const sums = new Array<number>(BUCKETS).fill(0)
   walkPages(store, range, undefined, PAGE, (heads, isLast) => {
-    const still = isStill()
+    const still = isUnchanged()
     if (still) for (const head of heads) if (!head.ended) addTo(sums, head, store)
     if (!still || isLast) done(still ? sums : undefined)
     return still
@@ -299,7 +299,7 @@ function addTo(sums: number[], { id, dots }: RecordHead, store: ReplicaRecords):
 }
 
 /** Returns the indexes of the buckets whose hashes differ. */
-export function differing(mine: readonly number[], theirs: readonly number[]): number[] {
+export function differingBuckets(mine: readonly number[], theirs: readonly number[]): number[] {
   const buckets: number[] = []
   for (let i = 0; i < BUCKETS; i++) if (mine[i] !== theirs[i]) buckets.push(i)
   return buckets
@@ -313,20 +313,20 @@ export function walkPages(
   range: number,
   start: string | undefined,
   limit: number,
-  take: (heads: readonly RecordHead[], isLast: boolean) => boolean,
+  onPage: (heads: readonly RecordHead[], isLast: boolean) => boolean,
 ): void {
   let after = start
   const walk = (): void => {
     // Loop while pages arrive synchronously, because recursion would overflow the stack.
-    for (let goesOn = true; goesOn; ) {
-      goesOn = false
-      let isLate = false
+    for (let hasMore = true; hasMore; ) {
+      hasMore = false
+      let isAsync = false
       store.page(range, after, limit, (heads, isLast) => {
         after = heads.at(-1)?.id ?? after
-        goesOn = take(heads, isLast) && !isLast
-        if (isLate && goesOn) walk()
+        hasMore = onPage(heads, isLast) && !isLast
+        if (isAsync && hasMore) walk()
       })
-      isLate = true
+      isAsync = true
     }
   }
   walk()

@@ -18,8 +18,8 @@
 
 import { invariant } from '../../../errors.ts'
 import type { Dot } from '../../../model/task/versions.ts'
-import { type Acknowledged, Acknowledgements, ackViewOf, type RequiredCopies } from '../acknowledgements.ts'
-import { FormerLists, LivePeers, sameMembers } from '../former-lists.ts'
+import { type AckLevel, type Acknowledged, Acknowledgements, ackViewOf } from '../acknowledgements.ts'
+import { FormerReplicaSets, LivePeers, sameMembers } from '../former-lists.ts'
 import type { ReplicationMessage } from '../messages.ts'
 import type { RangeState } from '../replica-host.ts'
 import { VersionVector } from '../version-vector.ts'
@@ -35,15 +35,15 @@ import { OutgoingMessages } from './outgoing.ts'
 import { PeerProgress } from './peer-progress.ts'
 import { hasWithdrawn, mayDelete, type QuorumRound } from './quorum-round.ts'
 import { RangeWriter, RemoteChanges, SavedState } from './range-changes.ts'
-import { OverdueCheck, type Parts, type RangeRole, type Replica } from './replica.ts'
+import { OverdueCheck, type RangeRole, type Replica, type ReplicaParts } from './replica.ts'
 import { Stability } from './stability.ts'
 
 export class RangeReplica implements Replica {
   readonly range: number
-  readonly parts: Parts
+  readonly parts: ReplicaParts
   #applied: VersionVector
   synced: VersionVector
-  lists: FormerLists
+  lists: FormerReplicaSets
   knowsAllLists = false
   isOnlyReplica: boolean
   role: RangeRole = 'none'
@@ -70,7 +70,7 @@ export class RangeReplica implements Replica {
   round: QuorumRound | undefined
   handedOver = false
   /** True if this member is a temporary owner, because the owner named by the view denies ownership. */
-  standIn = false
+  isTemporaryOwner = false
   list: readonly string[]
   quorum: number
   generation = 0
@@ -79,12 +79,12 @@ export class RangeReplica implements Replica {
   /** True if any records are stored, even if only from an incomplete copy. */
   hasRecords: boolean
 
-  constructor(parts: Parts, range: number, state: RangeState | undefined, hasRecords: boolean) {
+  constructor(parts: ReplicaParts, range: number, state: RangeState | undefined, hasRecords: boolean) {
     this.parts = parts
     this.range = range
     this.#applied = state?.vector ?? VersionVector.EMPTY
     this.synced = this.#applied
-    this.lists = state?.lists ?? FormerLists.NONE
+    this.lists = state?.lists ?? FormerReplicaSets.NONE
     this.ready = state?.ready ?? false
     this.list = state?.list ?? []
     this.quorum = state?.quorum ?? 0
@@ -101,7 +101,7 @@ export class RangeReplica implements Replica {
     this.digestExchange = new DigestExchange(this)
     this.handover = new Handover(this)
     this.activation = new Activation(this)
-    this.#writer.addCauses(this.applied.cleanDots(), VersionVector.EMPTY)
+    this.#writer.addCauses(this.applied.contiguousDots(), VersionVector.EMPTY)
   }
 
   /** Local changes are added lazily, so a burst of writes allocates only one new version vector. */
@@ -114,7 +114,7 @@ export class RangeReplica implements Replica {
     this.#applied = vector
   }
 
-  get isActing(): boolean {
+  get isOwner(): boolean {
     return this.role === 'owner'
   }
 
@@ -124,7 +124,7 @@ export class RangeReplica implements Replica {
   }
 
   /** True if local attempts may write their outcomes here, regardless of which member is the owner. */
-  get takesEnds(): boolean {
+  get acceptsOutcomes(): boolean {
     return this.role !== 'none' && this.role !== 'deleting'
   }
 
@@ -133,7 +133,7 @@ export class RangeReplica implements Replica {
    * because no member can have that ID. A retried request must wait, because its task may have finished on other
    * members.
    */
-  get takesMinted(): boolean {
+  get acceptsGeneratedIds(): boolean {
     return this.isOpen || this.role === 'activating'
   }
 
@@ -151,7 +151,7 @@ export class RangeReplica implements Replica {
     )
   }
 
-  get holds(): boolean {
+  get hasData(): boolean {
     return !this.applied.isEmpty || this.hasRecords
   }
 
@@ -167,7 +167,7 @@ export class RangeReplica implements Replica {
     const list = view.list(this.range)
     const before = this.list
     this.handedOver = false
-    this.standIn = false
+    this.isTemporaryOwner = false
     this.round = undefined
     this.#stability.viewChanged()
     // Update the list even if only its order changed, because the order determines the owner.
@@ -183,14 +183,14 @@ export class RangeReplica implements Replica {
       this.quorum = view.quorum
       this.#forgetPeers()
       // Saving during deletion would write the version vector back to disk.
-      if (this.role !== 'deleting' && (list.includes(self) || this.holds)) this.save()
+      if (this.role !== 'deleting' && (list.includes(self) || this.hasData)) this.save()
     }
     if (this.role === 'activating') this.activation.restartRound(now)
-    this.settle(now)
+    this.updateRole(now)
   }
 
   /** Updates the role to match the view and the peers' readiness. */
-  settle(now: number): void {
+  updateRole(now: number): void {
     if (this.role === 'deleting') return
     const { self } = this.parts
     const inList = this.list.includes(self)
@@ -200,11 +200,11 @@ export class RangeReplica implements Replica {
     } else {
       const wasActing = this.role === 'owner' || this.role === 'activating'
       if (wasActing) this.#stepDown()
-      this.role = inList ? 'replica' : this.holds ? 'outside' : 'none'
+      this.role = inList ? 'replica' : this.hasData ? 'outside' : 'none'
       if (wasActing) this.round = undefined
       if (wasActing && owner !== undefined && this.peers.has(owner)) this.outgoing.sendTail(owner, 'tell', 0)
     }
-    this.#check(now)
+    this.#advanceState(now)
     this.parts.touch(this)
   }
 
@@ -213,13 +213,13 @@ export class RangeReplica implements Replica {
     if (this.role !== 'owner') return
     this.#stepDown()
     this.activation.begin(now)
-    this.#check(now)
+    this.#advanceState(now)
     this.parts.touch(this)
   }
 
   /** Returns the owner as this member sees it: the first live and ready replica, or else the first live replica. */
   owner(): string | undefined {
-    return this.standIn ? this.parts.self : this.ownerByView()
+    return this.isTemporaryOwner ? this.parts.self : this.ownerByView()
   }
 
   /** Like `owner`, but ignores temporary ownership. */
@@ -235,8 +235,8 @@ export class RangeReplica implements Replica {
   }
 
   get isReady(): boolean {
-    const goes = this.handedOver || (this.role !== 'owner' && this.parts.isLeaving())
-    return this.ready && !goes
+    const isLeaving = this.handedOver || (this.role !== 'owner' && this.parts.isLeaving())
+    return this.ready && !isLeaving
   }
 
   #stepDown(): void {
@@ -250,15 +250,15 @@ export class RangeReplica implements Replica {
   }
 
   /** Performs any state transitions that the applied changes and received responses now allow. */
-  #check(now: number): void {
+  #advanceState(now: number): void {
     const { self, host } = this.parts
-    this.handover.take()
+    this.handover.tryTakeOver()
     if (this.role === 'activating') this.activation.check(now)
-    if (this.role === 'owner' && this.round !== undefined) this.activation.checkExchanged(now)
+    if (this.role === 'owner' && this.round !== undefined) this.activation.confirmAndRetire(now)
     if (this.role === 'replica' && this.ready && this.knowsAllLists) this.round = undefined
     if (this.role === 'replica' && !this.ready && this.round !== undefined) {
-      for (const [store, answer] of this.round.answers) {
-        if (answer.active && this.round.isAnswerApplied(store, self, this.applied)) {
+      for (const [store, answer] of this.round.responses) {
+        if (answer.active && this.round.isResponseApplied(store, self, this.applied)) {
           this.becomeReady(now)
           break
         }
@@ -271,8 +271,8 @@ export class RangeReplica implements Replica {
       const { list, quorum, applied, synced } = this
       const [isBusy, { durable }] = [host.runs.isBusy(this.range), this.parts]
       const leaves = hasWithdrawn(this.parts.view(), self)
-      const custody = { viewId, list, quorum, applied, synced, isBusy, durable, leaves }
-      if (mayDelete(this.round, custody, self)) this.deleteRange()
+      const deletionView = { viewId, list, quorum, applied, synced, isBusy, durable, leaves }
+      if (mayDelete(this.round, deletionView, self)) this.deleteRange()
     }
   }
 
@@ -282,7 +282,7 @@ export class RangeReplica implements Replica {
     this.digestExchange.sendDigests()
     if (this.role === 'replica') {
       this.round = undefined
-      this.settle(now)
+      this.updateRole(now)
     }
   }
 
@@ -320,11 +320,11 @@ export class RangeReplica implements Replica {
   }
 
   /** Calls `done` when the change reaches the given acknowledgement level. Returns a function that cancels the wait. */
-  acknowledge(dot: Dot, copies: RequiredCopies, done: Acknowledged): () => void {
-    const giveUp = this.acks.wait(dot, copies, done)
-    this.orphans.wants(dot)
+  acknowledge(dot: Dot, copies: AckLevel, done: Acknowledged): () => void {
+    const cancel = this.acks.wait(dot, copies, done)
+    this.orphans.noteAwaited(dot)
     this.parts.touch(this)
-    return giveUp
+    return cancel
   }
 
   isDurable(store: string): boolean {
@@ -337,13 +337,13 @@ export class RangeReplica implements Replica {
   }
 
   /** Records the generation of a dropped task, so that a recreated ID starts at a higher generation. */
-  dropped(life: number): void {
-    this.#applied = this.#applied.withLife(life)
+  dropped(taskGeneration: number): void {
+    this.#applied = this.#applied.withGeneration(taskGeneration)
     this.parts.touch(this)
   }
 
   /** The lowest generation that a new task in this range may have. */
-  get lifeMin(): number {
+  get taskGenerationMin(): number {
     return this.#applied.life + 1
   }
 
@@ -355,20 +355,20 @@ export class RangeReplica implements Replica {
     switch (message.type) {
       case 'have':
         this.peer(from).durable = message.durable
-        this.peer(from).confirms(message.vector, now, this.parts.options.resendMs)
+        this.peer(from).onConfirmation(message.vector, now, this.parts.options.resendMs)
         break
       case 'stable':
         this.#stability.receive(from, message)
         break
       case 'activated':
-        this.handover.activated(from, message.number, now)
+        this.handover.onActivated(from, message.number, now)
         break
       case 'overdue':
         // An activating member does not deny ownership.
-        if (!this.isActing && this.role !== 'activating') this.incoming.disown(from)
+        if (!this.isOwner && this.role !== 'activating') this.incoming.denyOwnership(from)
         break
       case 'disown':
-        this.incoming.disowned(from, message.viewId, now)
+        this.incoming.onOwnershipDenied(from, message.viewId, now)
         break
       case 'copy-offer':
       case 'copy-want':
@@ -381,17 +381,17 @@ export class RangeReplica implements Replica {
       default:
         return this.inbox.receive({ from, message })
     }
-    this.received()
+    this.afterMessage()
   }
 
   /** Re-evaluates the range's state after a message was handled. */
-  received(): void {
+  afterMessage(): void {
     if (this.role === 'deleting') return
     this.#stability.changed()
     const now = this.parts.host.clock.monotonic()
     // An aborted copy leaves records behind. Update the role, so that they are retained or deleted properly.
-    if (this.role === 'none' && this.holds) this.settle(now)
-    this.#check(now)
+    if (this.role === 'none' && this.hasData) this.updateRole(now)
+    this.#advanceState(now)
     this.parts.touch(this)
   }
 
@@ -404,7 +404,7 @@ export class RangeReplica implements Replica {
       (this.role === 'replica' && !(this.ready && this.knowsAllLists) && !this.handedOver) ||
       (this.role === 'owner' && (this.unsure || this.lists.open.length > 0))
     if (wantsRound && this.round === undefined) this.round = this.activation.newRound(now)
-    if (now >= this.activation.nextAt) this.outgoing.ask(now)
+    if (now >= this.activation.nextAt) this.outgoing.sendQueries(now)
     this.handover.tick(now)
     if (this.list.includes(this.parts.self)) this.#stability.check()
     this.#stability.tick(now)
@@ -413,7 +413,7 @@ export class RangeReplica implements Replica {
     this.activeCopies.tick(now)
     this.outgoing.tickPeers(now)
     if (this.role !== 'none' && this.role !== 'outside') this.digestExchange.tick(now)
-    this.#check(now)
+    this.#advanceState(now)
     this.quietUntil = this.#nextAt
     return this.quietUntil
   }
@@ -436,9 +436,9 @@ export class RangeReplica implements Replica {
 
   /** Sends new changes. Returns a callback that must run once this turn's changes are synced. */
   flush(now: number): () => void {
-    const hasNews = this.role === 'outside' || this.log.length > 0
+    const hasChanges = this.role === 'outside' || this.log.length > 0
     const isAwaited = this.role === 'activating' || this.acks.length > 0
-    if (this.role === 'owner' || (hasNews && isAwaited))
+    if (this.role === 'owner' || (hasChanges && isAwaited))
       for (const store of this.others) this.outgoing.sendChanges(store, now)
     this.log.seal()
     const { applied, generation, afterSync } = this
@@ -451,18 +451,18 @@ export class RangeReplica implements Replica {
       for (const { actor, n } of this.applied.holes) this.synced = this.synced.withHoleAt(actor, n)
       this.#stability.changed()
       this.parts.wake(this)
-      for (const tell of afterSync) tell()
-      this.#check(this.parts.host.clock.monotonic())
+      for (const callback of afterSync) callback()
+      this.#advanceState(this.parts.host.clock.monotonic())
     }
   }
 
   /** Merges the version vector of a completed copy. */
-  joined(vector: VersionVector, now: number): void {
+  mergeCopiedVector(vector: VersionVector, now: number): void {
     const before = this.applied
     this.applied = before.join(vector)
-    this.#writer.addCauses(vector.cleanDots(), before)
+    this.#writer.addCauses(vector.contiguousDots(), before)
     this.save()
-    this.settle(now)
+    this.updateRole(now)
   }
 
   save(): void {
@@ -476,7 +476,7 @@ export class RangeReplica implements Replica {
     this.saved.delete()
     this.role = 'deleting'
     // The former sets can be discarded. The next view change records the current set again.
-    this.lists = FormerLists.NONE
+    this.lists = FormerReplicaSets.NONE
     this.inbox.clear()
     this.#dropAfterSync()
     this.parts.touch(this)
@@ -498,7 +498,7 @@ export class RangeReplica implements Replica {
       this.role = 'none'
       // This member may have re-entered the replica set during the sync.
       if (this.list.includes(this.parts.self)) this.save()
-      this.settle(host.clock.monotonic())
+      this.updateRole(host.clock.monotonic())
     })
   }
 

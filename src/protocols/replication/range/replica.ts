@@ -5,8 +5,8 @@
 
 import type { Dot } from '../../../model/task/versions.ts'
 import type { BatchWriter, ChangeBatch } from '../change-batch.ts'
-import type { FormerLists } from '../former-lists.ts'
-import type { CopyChunk, Digest, Tail, Tree } from '../messages.ts'
+import type { FormerReplicaSets } from '../former-lists.ts'
+import type { BucketHashes, CopyChunk, Digest, Tail } from '../messages.ts'
 import type { ReplicationOptions } from '../options.ts'
 import type { ReplicaHost, ReplicationView } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
@@ -17,7 +17,7 @@ import type { QuorumRound } from './quorum-round.ts'
 export type RangeRole = 'none' | 'replica' | 'activating' | 'owner' | 'outside' | 'deleting'
 
 /** Dependencies shared by all ranges of one member. */
-export interface Parts {
+export interface ReplicaParts {
   readonly self: string
   readonly host: ReplicaHost
   readonly options: ReplicationOptions
@@ -32,7 +32,7 @@ export interface Parts {
    */
   awakeMs(): number
   /** Returns when the process last resumed from a long suspension, in monotonic ms, or -Infinity if it never has. */
-  wokeAt(): number
+  resumedAt(): number
   /** Returns true if this member must not take over ranges, because it is stopping or its clock is wrong. */
   isLeaving(): boolean
   view(): ReplicationView
@@ -47,7 +47,7 @@ export interface Parts {
 }
 
 export interface Replica {
-  readonly parts: Parts
+  readonly parts: ReplicaParts
   readonly range: number
   readonly log: ChangeLog
   readonly peers: ReadonlyMap<string, PeerProgress>
@@ -60,7 +60,7 @@ export interface Replica {
   readonly isReady: boolean
   /** True if this member may change existing tasks: it is the owner and is not handing over. */
   readonly isOpen: boolean
-  readonly holds: boolean
+  readonly hasData: boolean
   /** Ticks are skipped until this time, unless an event wakes the replica. */
   quietUntil: number
   /** True while a message waits for a disk read, or a copy or hash comparison is in progress. */
@@ -70,7 +70,7 @@ export interface Replica {
   readonly ready: boolean
   synced: VersionVector
   applied: VersionVector
-  lists: FormerLists
+  lists: FormerReplicaSets
   /** True if this process knows every replica set that the range has had. */
   knowsAllLists: boolean
   /**
@@ -81,7 +81,7 @@ export interface Replica {
   unsure: boolean
   round: QuorumRound | undefined
   handedOver: boolean
-  standIn: boolean
+  isTemporaryOwner: boolean
   hasRecords: boolean
   readonly remoteChanges: {
     readonly defers: boolean
@@ -92,19 +92,19 @@ export interface Replica {
   readonly orphans: { adopted(dots: readonly Dot[]): void }
   readonly handover: {
     readonly isSealed: boolean
-    granted(grant: { readonly from: string; readonly number: number; readonly vector: VersionVector }): void
+    onGrant(grant: { readonly from: string; readonly number: number; readonly vector: VersionVector }): void
   }
   readonly activeCopies: {
-    readonly isComing: boolean
-    brings(dot: Dot): boolean
+    readonly isReceivingRange: boolean
+    covers(dot: Dot): boolean
     chunk(from: string, message: CopyChunk, now: number, done: () => void): void
-    tree(from: string, message: Tree, now: number): void
+    compareHashes(from: string, message: BucketHashes, now: number): void
   }
   readonly activation: {
     newRound(now: number): QuorumRound
-    storesToAsk(round: QuorumRound): Set<string>
+    membersToQuery(round: QuorumRound): Set<string>
     hasReleased(round: QuorumRound, store: string): boolean
-    askUnlessReleased(store: string): void
+    queryUnlessReleased(store: string): void
     sawOtherOwner(): void
   }
   readonly outgoing: {
@@ -112,8 +112,8 @@ export interface Replica {
     sendTail(to: string, kind: Tail['kind'], number: number): void
     answer(to: string, number: number): void
     ownershipReleased(): void
-    ask(now: number): void
-    askBack(from: string, now: number): void
+    sendQueries(now: number): void
+    requestVector(from: string, now: number): void
     confirmAfterSync(to: string): void
   }
   readonly digestExchange: {
@@ -130,11 +130,11 @@ export interface Replica {
   /** Returns the version vector that a member, possibly this one, has synced. */
   confirmed(store: string): VersionVector
   isDurable(store: string): boolean
-  settle(now: number): void
-  received(): void
+  updateRole(now: number): void
+  afterMessage(): void
   save(): void
   readonly afterSync: Array<() => void>
-  joined(vector: VersionVector, now: number): void
+  mergeCopiedVector(vector: VersionVector, now: number): void
   becomeReady(now: number): void
   tick(now: number): number
   flush(now: number): () => void
@@ -153,13 +153,13 @@ export class OverdueCheck {
    * Records that the expected owner denied ownership. Returns true if the denial has lasted long enough for this
    * replica to take over.
    */
-  disowned(viewId: string, now: number, patienceMs: number): boolean {
+  recordDenial(viewId: string, now: number, timeoutMs: number): boolean {
     if (this.#viewId !== viewId || Number.isNaN(this.#disownedAt)) {
       this.#viewId = viewId
       this.#disownedAt = now
       return false
     }
-    return now - this.#disownedAt >= patienceMs
+    return now - this.#disownedAt >= timeoutMs
   }
 
   get isDisowned(): boolean {

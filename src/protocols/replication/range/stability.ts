@@ -12,7 +12,7 @@ import { VersionVector } from '../version-vector.ts'
 import type { Replica } from './replica.ts'
 
 /** This many newly stable changes justify a `stable` message even if the replicas are in sync. */
-const MUCH = 16
+const ANNOUNCE_THRESHOLD = 16
 
 export class Stability {
   readonly replica: Replica
@@ -22,7 +22,7 @@ export class Stability {
   /**
    * The stable vector computed from peer reports under this view, followed by the last vector sent and its send time.
    */
-  #found = VersionVector.EMPTY
+  #computed = VersionVector.EMPTY
   #sent = VersionVector.EMPTY
   #sentAt = Number.NEGATIVE_INFINITY
   /**
@@ -51,8 +51,8 @@ export class Stability {
       log.trim(VersionVector.meet(confirmed))
     }
     this.#applyReceived()
-    this.#found = this.stable()
-    this.#report(this.#found)
+    this.#computed = this.stable()
+    this.#report(this.#computed)
   }
 
   #report(stable: VersionVector): void {
@@ -64,7 +64,7 @@ export class Stability {
   /** Time of the next `stable` message, or Infinity if there is nothing new. */
   get nextAt(): number {
     const { parts, role, lists } = this.replica
-    if (role !== 'owner' || lists.open.length > 0 || this.#sent.contains(this.#found))
+    if (role !== 'owner' || lists.open.length > 0 || this.#sent.contains(this.#computed))
       return Number.POSITIVE_INFINITY
     return this.#sentAt + parts.options.stableMs
   }
@@ -72,9 +72,9 @@ export class Stability {
   tick(now: number): void {
     if (now < this.nextAt) return
     const { parts, range, others, synced: upTo } = this.replica
-    const vector = this.#found
+    const vector = this.#computed
     // Replicas with equal vectors eventually compute the result themselves, so small updates can be skipped.
-    const isNeeded = vector.total - this.#sent.total >= MUCH || !vector.contains(upTo)
+    const isNeeded = vector.total - this.#sent.total >= ANNOUNCE_THRESHOLD || !vector.contains(upTo)
     this.#sent = vector
     this.#sentAt = now
     if (!isNeeded) return
@@ -110,10 +110,10 @@ export class Stability {
   stable(): VersionVector {
     const { list, lists, synced } = this.replica
     const vectors = [synced]
-    const isWhole =
+    const isComplete =
       this.#addReported(list, vectors) &&
       lists.open.every(({ members }) => this.#addReported(members, vectors))
-    return isWhole ? VersionVector.meet(vectors) : VersionVector.EMPTY
+    return isComplete ? VersionVector.meet(vectors) : VersionVector.EMPTY
   }
 
   /**
@@ -124,16 +124,16 @@ export class Stability {
     const { parts, peers, synced } = this.replica
     for (const store of stores) {
       if (store === parts.self) continue
-      const said = peers.get(store)?.reported
-      if (said === undefined || !synced.contains(said)) return false
-      vectors.push(said)
+      const peerVector = peers.get(store)?.reported
+      if (peerVector === undefined || !synced.contains(peerVector)) return false
+      vectors.push(peerVector)
     }
     return true
   }
 
   /** Discards the results and messages from the previous view. */
   viewChanged(): void {
-    this.#found = VersionVector.EMPTY
+    this.#computed = VersionVector.EMPTY
     this.#sent = VersionVector.EMPTY
     this.#received = undefined
     this.#later = undefined

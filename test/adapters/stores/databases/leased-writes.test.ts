@@ -3,10 +3,10 @@ import { expect, test, vi } from 'vitest'
 import { Lease, LeasedWrites } from '../../../../src/adapters/stores/databases/lease.ts'
 import {
   RecentWrites,
+  type SequencedWrite,
   type Statement,
-  type Step,
 } from '../../../../src/adapters/stores/databases/recent-writes.ts'
-import { CarillonError, isPassing } from '../../../../src/errors.ts'
+import { CarillonError, isTransientStoreError } from '../../../../src/errors.ts'
 
 interface Put extends Statement {
   readonly key: string
@@ -44,7 +44,7 @@ class ForgetfulServer {
 
   open(): LeasedWrites<Put, 'done'> {
     let { epoch } = this.now
-    const carryOut = (steps: readonly Step<Put>[], isSynced = false): 'done' | undefined => {
+    const carryOut = (steps: readonly SequencedWrite<Put>[], isSynced = false): 'done' | undefined => {
       let state = this.now
       for (const { statement, before, mark, sync } of steps) {
         if (state.epoch !== epoch || state.mark !== before) return undefined
@@ -102,7 +102,7 @@ test('acknowledged writes survive server rollbacks and lost responses', async ()
           try {
             return await work()
           } catch (error) {
-            if (!isPassing(error)) throw error
+            if (!isTransientStoreError(error)) throw error
             await patiently(() => writes.reopen())
           }
         }
@@ -112,7 +112,7 @@ test('acknowledged writes survive server rollbacks and lost responses', async ()
         if (back > 0) server.goBack(back)
         server.lost = [...lost]
         if (reads) expect((await patiently(read)).values).toEqual(model)
-        await patiently(() => writes.inTurn(() => writes.change(putOf(key, value))))
+        await patiently(() => writes.enqueue(() => writes.change(putOf(key, value))))
         model.set(key, value)
       }
       expect((await patiently(read)).values).toEqual(model)
@@ -124,7 +124,7 @@ test('acknowledged writes survive server rollbacks and lost responses', async ()
 test('a rollback beyond the retained writes fails with STORE_ROLLED_BACK and changes no data', async () => {
   const server = new ForgetfulServer()
   const writes = server.open()
-  const write = (value: number) => writes.inTurn(() => writes.change(putOf('a', value, 5_000_000)))
+  const write = (value: number) => writes.enqueue(() => writes.change(putOf('a', value, 5_000_000)))
   for (let value = 0; value < 9; value++) await write(3 * value)
   server.goBack(1)
   await write(27)
@@ -141,9 +141,9 @@ test('a rollback beyond the retained writes fails with STORE_ROLLED_BACK and cha
 test('a failed write is not applied later', async () => {
   const server = new ForgetfulServer()
   const writes = server.open()
-  await writes.inTurn(() => writes.change(putOf('a', 1)))
+  await writes.enqueue(() => writes.change(putOf('a', 1)))
   server.lost = ['not done', 'not done']
-  await expect(writes.inTurn(() => writes.change(putOf('a', 2)))).rejects.toThrow('no answer')
+  await expect(writes.enqueue(() => writes.change(putOf('a', 2)))).rejects.toThrow('no answer')
   await writes.reopen()
   expect((await writes.read(async () => server.now)).values.get('a')).toBe(1)
 })
@@ -152,7 +152,7 @@ test('unsynced writes are retained until synced, regardless of size', async () =
   const server = new ForgetfulServer()
   const writes = server.open()
   for (let value = 1; value < 60; value++) {
-    await writes.inTurn(() => writes.change({ key: `${value}`, value, bytes: 1_000_000, sync: false }))
+    await writes.enqueue(() => writes.change({ key: `${value}`, value, bytes: 1_000_000, sync: false }))
     if (value % 7 === 0) server.crash()
     expect((await writes.read(async () => server.now)).values.size).toBe(value)
   }
@@ -163,8 +163,8 @@ test('an idle node replays lost writes, however long the failover took', async (
   let now = 0
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => now)
   const writes = server.open()
-  await writes.inTurn(() => writes.change(putOf('a', 3)))
-  await writes.inTurn(() => writes.change(putOf('b', 6)))
+  await writes.enqueue(() => writes.change(putOf('a', 3)))
+  await writes.enqueue(() => writes.change(putOf('b', 6)))
   now += 3_600_000
   server.goBack(2)
   await server.renewed()

@@ -11,10 +11,10 @@ import { recordDatabase } from '../../../../src/adapters/stores/databases/record
 import type { RecordDriver } from '../../../../src/adapters/stores/databases/records/driver.ts'
 import { LEASE_MS } from '../../../../src/adapters/stores/databases/slots.ts'
 import { thisProcess } from '../../../../src/adapters/system/process-identity.ts'
-import { isCarillonError, isPassing } from '../../../../src/errors.ts'
+import { isCarillonError, isTransientStoreError } from '../../../../src/errors.ts'
 import type { StoreOp } from '../../../../src/ports/store.ts'
 import { NEVER_MS } from '../../../conformance/database.ts'
-import { type Line, MemoryDatabase, noAnswer } from '../../../support/memory-driver.ts'
+import { type CallInterceptor, MemoryDatabase, noAnswer } from '../../../support/memory-driver.ts'
 
 const LIMITS = { valueBytes: 24, parts: 3, bytes: 60 }
 const KEYS = ['a', 'b', 'c', 'd', 'e', 'f']
@@ -79,7 +79,7 @@ class Story {
         this.#holder = this.#coming
         return store
       } catch (error) {
-        if (!isPassing(error) && !isCarillonError(error, 'STORE_LOCKED')) throw error
+        if (!isTransientStoreError(error) && !isCarillonError(error, 'STORE_LOCKED')) throw error
       }
     }
   }
@@ -91,7 +91,7 @@ class Story {
         await this.#step(store, holder, `${holder}.${round}`)
       } catch (error) {
         if (isCarillonError(error, 'STORE_LOCKED') && holder < this.#coming) return store.close()
-        if (!isPassing(error)) throw error
+        if (!isTransientStoreError(error)) throw error
         await store.reopen().catch(() => undefined)
       }
     }
@@ -141,7 +141,7 @@ class Story {
     )
   }
 
-  #line(mayStall: () => boolean): Line {
+  #line(mayStall: () => boolean): CallInterceptor {
     return async (_call, carryOut) => {
       await this.#turns(this.#below(3))
       const fate = this.#isCalm ? -1 : this.#below(150)
@@ -189,10 +189,11 @@ test('the scenarios detect a driver that applies entries without fencing', async
   await expect(stories()).rejects.toThrow()
 })
 
-async function slotsWith(line?: Line) {
+async function slotsWith(line?: CallInterceptor) {
   vi.useFakeTimers({ toFake: ['performance'] })
   const database = new MemoryDatabase(LIMITS)
-  const slotsOn = async (line?: Line) => (await recordDatabase(async () => database.driver(line))()).slots
+  const slotsOn = async (line?: CallInterceptor) =>
+    (await recordDatabase(async () => database.driver(line))()).slots
   const [holder, other] = [await slotsOn(), await slotsOn(line)]
   const taker = (token: string) => ({ token, holder: thisProcess(), dead: '0', asMesh: false })
   await holder.take(1, taker('holder'))

@@ -4,7 +4,7 @@ import type {
   DatabaseSlots,
   HeldSlot,
   Renewal,
-  Taker,
+  SlotClaim,
 } from '../../../../src/adapters/stores/databases/slots.ts'
 
 /** Fake slots whose holders are alive and renew their leases. */
@@ -28,7 +28,7 @@ class PlayedSlots {
       })
   }
 
-  async take(slot: number, { token }: Taker): Promise<string | undefined> {
+  async take(slot: number, { token }: SlotClaim): Promise<string | undefined> {
     const taker = this.faster ?? token
     this.faster = undefined
     if (this.tokens.has(slot)) return undefined
@@ -36,11 +36,11 @@ class PlayedSlots {
     return taker === token ? '2' : undefined
   }
 
-  async askFor({ token }: HeldSlot): Promise<void> {
+  async requestHandover({ token }: HeldSlot): Promise<void> {
     this.asked.push(token)
   }
 
-  async isFounded(): Promise<boolean> {
+  async isBootstrapped(): Promise<boolean> {
     return true
   }
 

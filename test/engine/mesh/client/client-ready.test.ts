@@ -1,10 +1,10 @@
 /** Tests a client that connects before the mesh is ready. */
 
 import { expect, test } from 'vitest'
-import { ClientBed } from '../../../support/client-bed.ts'
+import { ClientFixture } from '../../../support/client-bed.ts'
 
 test('client calls wait for the mesh to be ready, and an aborted call reports what was missing', async () => {
-  const bed = new ClientBed()
+  const bed = new ClientFixture()
   await bed.add()
   const waiting: Array<() => void> = []
   let isReady = false

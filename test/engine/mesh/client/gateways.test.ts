@@ -37,11 +37,11 @@ test('all nodes behind one DNS name stay connected', () => {
   expect(done).toEqual(['connect a.name'])
 })
 
-test('areClosed is true only if every address rejected the client and no node is connected', () => {
+test('haveAllRejected is true only if every address rejected the client and no node is connected', () => {
   for (const address of ['one', 'two']) gateways.dialFailed(address, 'rejected')
-  expect(gateways.areClosed).toBe(false)
+  expect(gateways.haveAllRejected).toBe(false)
   gateways.dialFailed('three', 'rejected')
-  expect(gateways.areClosed).toBe(true)
+  expect(gateways.haveAllRejected).toBe(true)
   gateways.connected('a', 'one')
-  expect(gateways.areClosed).toBe(false)
+  expect(gateways.haveAllRejected).toBe(false)
 })

@@ -19,7 +19,7 @@ const GIVEN_UP_MS = 30_000
 const SILENT_MS = 30_000
 
 /** Returns the violations, each formatted as `kind: details`. */
-export async function judge(world: ClientWorld): Promise<string[]> {
+export async function findViolations(world: ClientWorld): Promise<string[]> {
   const { bed, user, tasks } = world
   const wrong: string[] = []
   for (const task of tasks) {

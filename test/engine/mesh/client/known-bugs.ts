@@ -3,10 +3,10 @@
 import type { Mutant } from '../../../../sim/mutants/mutant.ts'
 import { patched } from '../../../../sim/mutants/patched.ts'
 import { AttemptReports } from '../../../../src/engine/dispatch/attempt-reports.ts'
-import { RollCall } from '../../../../src/engine/dispatch/roll-call.ts'
+import { AttemptReconciler } from '../../../../src/engine/dispatch/roll-call.ts'
 import { ProxiedRuns } from '../../../../src/engine/mesh/client/proxied-runs.ts'
 import { Takeover } from '../../../../src/engine/runs/takeover.ts'
-import { judge } from './judge.ts'
+import { findViolations } from './judge.ts'
 import { CLIENT_FAULTS, ClientWorld, type Fault, NODE_FAULTS, type Shape } from './world.ts'
 
 const nothing = () => () => undefined
@@ -17,7 +17,7 @@ export const KNOWN_BUGS = [
   patched(
     'nobody-awaited',
     'a new owner does not wait for clients',
-    RollCall.prototype,
+    AttemptReconciler.prototype,
     'awaits',
     no,
     'copies kill',
@@ -33,7 +33,7 @@ export const KNOWN_BUGS = [
   patched(
     'seats-forgotten',
     'a start knows nothing of the clients before it',
-    RollCall.prototype,
+    AttemptReconciler.prototype,
     'expect',
     nothing,
     'lone kill',
@@ -41,8 +41,8 @@ export const KNOWN_BUGS = [
   patched(
     'permits-freed',
     'permits of a node that has gone are granted before its runs are counted',
-    RollCall.prototype,
-    'isUncounted',
+    AttemptReconciler.prototype,
+    'mayHaveUntrackedAttempts',
     no,
     'once kill',
   ),
@@ -58,7 +58,7 @@ export const KNOWN_BUGS = [
     'never-given-up',
     'a client goes on for ever with what nobody asks for',
     ProxiedRuns.prototype,
-    'giveUp',
+    'abandon',
     nothing,
     'copies client-cut-off',
   ),
@@ -74,7 +74,7 @@ export async function play(
   await world.start()
   await world.play(faults, 5)
   if (world.entries.length < 50) return [`too little: ${world.entries.length} entries`]
-  return judge(world)
+  return findViolations(world)
 }
 
 /** Returns the first violation found with the bug injected, or '' if no seed exposes it. */

@@ -1,8 +1,8 @@
 /** Runs on clients survive the loss of their engine. See docs/internals/failover.md. */
 
 import { describe, expect, test } from 'vitest'
-import type { BedNode } from '../bed.ts'
-import { judge } from './judge.ts'
+import type { FixtureNode } from '../bed.ts'
+import { findViolations } from './judge.ts'
 import { hunt, KNOWN_BUGS, play } from './known-bugs.ts'
 import { ClientWorld, SHAPES, type Shape, type WorldClient } from './world.ts'
 
@@ -32,7 +32,7 @@ describe.each(SHAPES)('%s', shape => {
         await world.bed.advance(6000)
       }
       await world.rest()
-      expect(await judge(world)).toEqual([])
+      expect(await findViolations(world)).toEqual([])
       expect(new Set(world.entries.map(({ attempt }) => attempt))).toEqual(new Set([1]))
       expect(world.followed.size).toBe(9)
     },
@@ -45,7 +45,7 @@ describe.each(SHAPES)('%s', shape => {
 
 test("a closing gateway redirects its client without waiting for the client's runs", async () => {
   const [world, client] = await busy('copies')
-  const gateway = world.gatewayOf(client) as BedNode
+  const gateway = world.gatewayOf(client) as FixtureNode
   const from = world.bed.now
   await gateway.stop(10_000)
   expect(world.bed.now - from).toBeLessThan(1500)
@@ -118,7 +118,7 @@ test('a single node that was down for minutes receives the outcomes it missed', 
   const { bed } = world
   const { id } = world.schedule({ name: 'work', guarantee: 'at-most-once', ms: 3000 })
   await bed.advance(100)
-  const [node] = bed.nodes as [BedNode]
+  const [node] = bed.nodes as [FixtureNode]
   node.crash()
   await bed.advance(300_000)
   await bed.restart(node)
@@ -138,7 +138,7 @@ test.each(SHAPES)('%s: a freeze waits for the runs of a client that has not reco
   for (const node of bed.nodes) node.crash()
   for (const node of bed.nodes) await bed.restart(node)
   await bed.advance(1000)
-  const frozen = (bed.nodes[0] as BedNode).api.freeze({ for: '1h' }).then(() => bed.now)
+  const frozen = (bed.nodes[0] as FixtureNode).api.freeze({ for: '1h' }).then(() => bed.now)
   await bed.advance(2000)
   heal()
   const stillAt = await bed.done(frozen, 120_000)
@@ -157,5 +157,5 @@ test('an attempt continues if its node loses the unacknowledged creation and the
   }
   await world.rest()
   expect(world.entries.map(({ task }) => task)).toEqual(world.tasks.map(({ id }) => id))
-  expect(await judge(world)).toEqual([])
+  expect(await findViolations(world)).toEqual([])
 })

@@ -2,12 +2,12 @@ import { beforeEach, describe, expect, test } from 'vitest'
 import type { Run } from '../../../../src/api/handlers/run.ts'
 import { isCarillonError } from '../../../../src/errors.ts'
 import type { CallRequest } from '../../../../src/model/wire/calls.ts'
-import { ClientBed, type StubSession, takeAll } from '../../../support/client-bed.ts'
+import { ClientFixture, type StubSession, takeAll } from '../../../support/client-bed.ts'
 
-let bed: ClientBed
+let bed: ClientFixture
 
 beforeEach(async () => {
-  bed = new ClientBed()
+  bed = new ClientFixture()
   await bed.add(3)
 })
 
@@ -134,9 +134,9 @@ describe('failover', () => {
   })
 
   test.each([
-    ['is suspended', (bed: ClientBed) => bed.gateway.stall(true)],
-    ['lost its power', (bed: ClientBed) => bed.gateway.die(true)],
-    ['is unreachable', (bed: ClientBed) => bed.switch.partition([bed.host], [bed.gateway.host])],
+    ['is suspended', (bed: ClientFixture) => bed.gateway.stall(true)],
+    ['lost its power', (bed: ClientFixture) => bed.gateway.die(true)],
+    ['is unreachable', (bed: ClientFixture) => bed.switch.partition([bed.host], [bed.gateway.host])],
   ])('a gateway that %s is replaced within 10 s', async (_, fault) => {
     await bed.open()
     const first = bed.gateway

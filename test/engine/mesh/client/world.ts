@@ -15,9 +15,9 @@ import { LocalClient } from '../../../../src/api/local-client.ts'
 import type { Client, Handlers } from '../../../../src/api/types.ts'
 import { DEFAULT_CLIENT_OPTIONS } from '../../../../src/engine/config.ts'
 import { ClientProxy } from '../../../../src/engine/mesh/client/proxy.ts'
-import { handlerLimitOf } from '../../../../src/model/task/limits.ts'
+import { parseHandlerLimit } from '../../../../src/model/task/limits.ts'
 import type { Guarantee } from '../../../../src/model/task/policy.ts'
-import { type BedNode, MeshBed } from '../bed.ts'
+import { type FixtureNode, MeshFixture } from '../bed.ts'
 
 export const LIMIT = 2
 export const STEPS = 4
@@ -73,13 +73,13 @@ export class WorldClient {
   proxy!: ClientProxy
   api!: Client
 
-  constructor(bed: MeshBed, name: string) {
+  constructor(bed: MeshFixture, name: string) {
     this.name = name
     this.host = bed.switch.host(name)
     this.process = new SimulatedProcess(bed.clock, new Trace(bed.clock, {}))
   }
 
-  async open(bed: MeshBed, handlers: Handlers): Promise<void> {
+  async open(bed: MeshFixture, handlers: Handlers): Promise<void> {
     const { name, process } = this
     const { clock } = process
     const random = new SeededRandom(`${bed.seed} ${name}`)
@@ -90,7 +90,7 @@ export class WorldClient {
     const [theirs, ours] = channelPair({ clock: bed.clock, random, latencyMs: () => 0 }, process, process)
     this.proxy.attach(theirs)
     const thread = { threadId: -1, once: () => undefined } as unknown as Thread
-    const limits = new Map([['limited', handlerLimitOf([{ concurrency: LIMIT }])]])
+    const limits = new Map([['limited', parseHandlerLimit([{ concurrency: LIMIT }])]])
     this.api = new LocalClient(
       { channel: ours, random, clock, thread, died: new Promise<never>(() => undefined) },
       { worker: name, profile: 'balanced', concurrency: 100, limits, handlers },
@@ -107,7 +107,7 @@ export class WorldClient {
 }
 
 export class ClientWorld {
-  readonly bed: MeshBed
+  readonly bed: MeshFixture
   readonly shape: Shape
   readonly clients: WorldClient[] = []
   readonly tasks: Planned[] = []
@@ -125,12 +125,12 @@ export class ClientWorld {
     this.shape = shape
     this.#random = new SeededRandom(`client world ${seed}`)
     const once = shape === 'once' ? { replicas: 1, isAdoptable: true } : {}
-    this.bed = new MeshBed(shape === 'lone' ? 1 : 3, { seed: `${seed}`, routed: true, ...once })
+    this.bed = new MeshFixture(shape === 'lone' ? 1 : 3, { seed: `${seed}`, routed: true, ...once })
   }
 
   async start(clients = 2): Promise<void> {
     const { bed } = this
-    const [first, ...others] = bed.nodes as [BedNode, ...BedNode[]]
+    const [first, ...others] = bed.nodes as [FixtureNode, ...FixtureNode[]]
     await bed.done(first.start({}))
     for (const each of others) await bed.done(each.start({ join: [first.host.address] }))
     await bed.advance(5000)
@@ -147,7 +147,7 @@ export class ClientWorld {
     return client
   }
 
-  gatewayOf({ proxy }: WorldClient): BedNode | undefined {
+  gatewayOf({ proxy }: WorldClient): FixtureNode | undefined {
     return this.bed.nodes.find(({ host }) => host.name === proxy.gateway)
   }
 
@@ -214,7 +214,7 @@ export class ClientWorld {
   }
 
   /** Injects a fault at node `at`, or at a random node by default. */
-  async strike(fault: Fault, at?: BedNode): Promise<void> {
+  async strike(fault: Fault, at?: FixtureNode): Promise<void> {
     const { bed } = this
     const random = this.#random
     const client = pickOf(
@@ -250,7 +250,7 @@ export class ClientWorld {
     struck.until = bed.now
   }
 
-  async #cut({ host }: WorldClient, nodes: readonly BedNode[], ms: number): Promise<void> {
+  async #cut({ host }: WorldClient, nodes: readonly FixtureNode[], ms: number): Promise<void> {
     const heal = this.bed.switch.partition(
       [host],
       nodes.map(node => node.host),

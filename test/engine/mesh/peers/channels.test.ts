@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, test } from 'vitest'
 import { PeerChannels, type SessionKind } from '../../../../src/engine/mesh/peers/channels.ts'
-import type { Plane } from '../../../../src/ports/network.ts'
+import type { NetworkChannel } from '../../../../src/ports/network.ts'
 import type { WorkerChannel } from '../../../../src/ports/worker-channel.ts'
 
 const FRAME_MAX = 100
@@ -23,7 +23,7 @@ class Side {
     this.channels = new PeerChannels(this, { opened }, WAITING_MAX)
   }
 
-  send(_: string, plane: Plane, frame: Uint8Array): boolean {
+  send(_: string, plane: NetworkChannel, frame: Uint8Array): boolean {
     expect(plane).toBe('calls')
     expect(frame.length).toBeLessThanOrEqual(FRAME_MAX)
     if (this.credit <= 0) return false

@@ -26,7 +26,7 @@ test('a clock difference that latency could explain is not reported as skew', as
       clock,
       links: () => links,
       wasSet: () => {},
-      judged: () => {},
+      statusChanged: () => {},
       answered: () => {},
       isMissing: () => false,
     },

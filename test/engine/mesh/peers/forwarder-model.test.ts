@@ -7,7 +7,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { TaskRequest } from '../../../../src/engine/requests/request-router.ts'
 import { runs } from '../../../support/tasks.ts'
-import { DEADLINE_MS, definition, ForwarderBed, StubClient } from '../../requests/forwarder-bed.ts'
+import { DEADLINE_MS, definition, ForwarderFixture, StubClient } from '../../requests/forwarder-bed.ts'
 
 const RANGES = 4
 const NODES = ['here', 'a', 'b', 'c'] as const
@@ -88,7 +88,7 @@ interface Made {
 test('each forwarded call gets one response, keeps its order and leaks no state', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(step, { maxLength: 40 }), fc.boolean(), async (steps, lies) => {
-      const bed = new ForwarderBed(RANGES)
+      const bed = new ForwarderFixture(RANGES)
       for (const node of FAR) bed.open(node)
       for (let r = 0; r < RANGES; r++) bed.owners[r] = NODES[r]
       // The forwarder's view of ownership lags behind the real owners.
@@ -189,7 +189,7 @@ function idOf(client: number, [range, number]: Task): string {
   return `${range}-${client}-${number}`
 }
 
-function disturb(bed: ForwarderBed, { do: what, node }: Extract<Step, { node: string }>): void {
+function disturb(bed: ForwarderFixture, { do: what, node }: Extract<Step, { node: string }>): void {
   if (what === 'lose') bed.lose(node)
   else if (what === 'mute') bed.mute.add(node)
   else if (what === 'speak') bed.mute.delete(node)
@@ -199,7 +199,7 @@ function disturb(bed: ForwarderBed, { do: what, node }: Extract<Step, { node: st
 }
 
 /** Checks the order of successful calls only, because a call that timed out may still be in flight. */
-function judgeOrder(bed: ForwarderBed, made: readonly Made[]): void {
+function judgeOrder(bed: ForwarderFixture, made: readonly Made[]): void {
   const at = new Map(bed.done.map((key, i) => [key, i]))
   const last = new Map<string, number>()
   for (const { client: who, number, items } of made) {

@@ -7,14 +7,14 @@ import { VirtualClock } from '../../../../sim/virtual-clock.ts'
 import { ForwardedCall } from '../../../../src/engine/mesh/peers/forwarded-calls.ts'
 import { WaitingCalls } from '../../../../src/engine/mesh/peers/owner-lookup.ts'
 import type { TaskRequest } from '../../../../src/engine/requests/request-router.ts'
-import { DEADLINE_MS, definition, ForwarderBed, StubClient } from '../../requests/forwarder-bed.ts'
+import { DEADLINE_MS, definition, ForwarderFixture, StubClient } from '../../requests/forwarder-bed.ts'
 
-function schedule(bed: ForwarderBed, client: StubClient, number: number, range = 0): void {
+function schedule(bed: ForwarderFixture, client: StubClient, number: number, range = 0): void {
   bed.forwarder.schedule(client, number, [definition(`${range}-0-${number}-0`)], 0)
 }
 
 /** Schedules the same task ID on every call. */
-function reschedule(bed: ForwarderBed, client: StubClient, number: number, range = 0): void {
+function reschedule(bed: ForwarderFixture, client: StubClient, number: number, range = 0): void {
   bed.forwarder.schedule(client, number, [definition(`${range}-0-0`, `${number}`)], 0)
 }
 
@@ -23,9 +23,9 @@ test('150,000 waiting calls for one range resume together, in order', async () =
   const numbers: number[] = []
   const waiting = new WaitingCalls(
     clock,
-    { again: { firstMs: 10, mostMs: 10 } },
+    { again: { firstMs: 10, maxMs: 10 } },
     {
-      ask: (_, told) => told(undefined),
+      probe: (_, told) => told(undefined),
       route: ({ call }) => numbers.push(call.number),
     },
   )
@@ -39,7 +39,7 @@ test('150,000 waiting calls for one range resume together, in order', async () =
 })
 
 test('30,000 changes queued behind an earlier change of the same task resume in order', async () => {
-  const bed = new ForwarderBed(1)
+  const bed = new ForwarderFixture(1)
   const client = new StubClient()
   bed.open('a')
   bed.open('b')
@@ -53,7 +53,7 @@ test('30,000 changes queued behind an earlier change of the same task resume in 
 })
 
 test('dropping 60,000 calls of a disconnected client takes little CPU time', () => {
-  const bed = new ForwarderBed(1)
+  const bed = new ForwarderFixture(1)
   const client = new StubClient()
   for (let i = 0; i < 60_000; i++) schedule(bed, client, i)
   const began = process.cpuUsage()
@@ -63,7 +63,7 @@ test('dropping 60,000 calls of a disconnected client takes little CPU time', () 
 })
 
 test('calls that time out together each get one response', async () => {
-  const bed = new ForwarderBed(1)
+  const bed = new ForwarderFixture(1)
   const client = new StubClient()
   for (let i = 0; i < 5000; i++) schedule(bed, client, i)
   await bed.clock.advanceBy(2 * DEADLINE_MS)
@@ -74,7 +74,7 @@ test('calls that time out together each get one response', async () => {
 
 test('a batch of 100,000 tasks gets one response, with 1 or 256 ranges', async () => {
   for (const ranges of [1, 256]) {
-    const bed = new ForwarderBed(ranges)
+    const bed = new ForwarderFixture(ranges)
     const client = new StubClient()
     bed.open('a')
     bed.open('b')
@@ -88,7 +88,7 @@ test('a batch of 100,000 tasks gets one response, with 1 or 256 ranges', async (
 })
 
 test('waiting parts of a batch resume when their ranges get owners', async () => {
-  const bed = new ForwarderBed(2)
+  const bed = new ForwarderFixture(2)
   const client = new StubClient()
   bed.open('a')
   bed.open('b')
@@ -102,7 +102,7 @@ test('waiting parts of a batch resume when their ranges get owners', async () =>
 })
 
 test('queued calls of a disconnected client are not sent', async () => {
-  const bed = new ForwarderBed(1)
+  const bed = new ForwarderFixture(1)
   const client = new StubClient()
   bed.open('a')
   const link = bed.open('b')
@@ -119,7 +119,7 @@ test('queued calls of a disconnected client are not sent', async () => {
 })
 
 test('an accepted result wait survives a range move to a full link', async () => {
-  const bed = new ForwarderBed(1, { callsMax: 1 })
+  const bed = new ForwarderFixture(1, { callsMax: 1 })
   const client = new StubClient()
   bed.open('a')
   const link = bed.open('b')
@@ -139,7 +139,7 @@ test('an accepted result wait survives a range move to a full link', async () =>
 })
 
 test('calls waiting for an owner are limited by count and bytes, and the error names the limit', () => {
-  const bed = new ForwarderBed(1, { callsMax: 2 })
+  const bed = new ForwarderFixture(1, { callsMax: 2 })
   const client = new StubClient()
   for (let i = 0; i < 3; i++)
     bed.forwarder.call(client, i, { method: 'cancel', id: `0-0-${i}-0`, caller: '00', n: i, madeAt: 0 })
@@ -148,14 +148,14 @@ test('calls waiting for an owner are limited by count and bytes, and the error n
     message:
       '2 requests are waiting for a response from other nodes, and the limit is 2. Await earlier calls first.',
   })
-  const small = new ForwarderBed(1, { bytesMax: 5 })
+  const small = new ForwarderFixture(1, { bytesMax: 5 })
   schedule(small, client, 7)
   schedule(small, client, 8)
   expect(client.answers.get(8)?.[0]?.[0]?.message).toContain('7 bytes of tasks are waiting')
 })
 
 test('two changes stay in order if the node acquires the range between them', async () => {
-  const bed = new ForwarderBed(1)
+  const bed = new ForwarderFixture(1)
   const client = new StubClient()
   bed.open('a')
   bed.known = () => 'a'
@@ -170,7 +170,7 @@ test('two changes stay in order if the node acquires the range between them', as
 })
 
 test('two changes stay in order if a rejection for another range arrives between them', async () => {
-  const bed = new ForwarderBed(2)
+  const bed = new ForwarderFixture(2)
   const client = new StubClient()
   bed.open('a')
   bed.known = () => 'a'
@@ -186,7 +186,7 @@ test('two changes stay in order if a rejection for another range arrives between
 })
 
 test('calls to a closing node are executed in order by the next owner', async () => {
-  const bed = new ForwarderBed(1)
+  const bed = new ForwarderFixture(1)
   const client = new StubClient()
   bed.open('a')
   bed.owners[0] = 'here'
@@ -202,7 +202,7 @@ test('calls to a closing node are executed in order by the next owner', async ()
 })
 
 test('a full store rejects a new change with STORE_FULL, and a possibly executed one with NOT_DURABLE', async () => {
-  const bed = new ForwarderBed(1)
+  const bed = new ForwarderFixture(1)
   const client = new StubClient()
   bed.open('a')
   bed.owners[0] = 'a'
@@ -223,7 +223,7 @@ test('a full store rejects a new change with STORE_FULL, and a possibly executed
 })
 
 test("a change does not wait for another task's change on an unresponsive node", async () => {
-  const bed = new ForwarderBed(1)
+  const bed = new ForwarderFixture(1)
   const client = new StubClient()
   bed.open('a')
   bed.open('b')
@@ -237,7 +237,7 @@ test("a change does not wait for another task's change on an unresponsive node",
 })
 
 test('a rejected call that is never retried does not block other clients', async () => {
-  const bed = new ForwarderBed(1)
+  const bed = new ForwarderFixture(1)
   const [first, second] = [new StubClient(), new StubClient()]
   bed.open('a')
   bed.known = () => 'a'
@@ -253,10 +253,10 @@ test('a rejected call that is never retried does not block other clients', async
 
 test('a timeout error names the unresponsive node and quotes only nodes that were contacted', async () => {
   const said = async (
-    before: (bed: ForwarderBed) => void,
-    after: (bed: ForwarderBed) => void,
+    before: (bed: ForwarderFixture) => void,
+    after: (bed: ForwarderFixture) => void,
   ): Promise<string> => {
-    const bed = new ForwarderBed(1)
+    const bed = new ForwarderFixture(1)
     const client = new StubClient()
     bed.hint = () => undefined
     before(bed)
@@ -267,16 +267,16 @@ test('a timeout error names the unresponsive node and quotes only nodes that wer
     const error = client.answers.get(0)?.[0]?.[0]
     return `${error?.code} ${error?.message}`
   }
-  const silent = (bed: ForwarderBed): void => {
+  const silent = (bed: ForwarderFixture): void => {
     bed.owners[0] = 'a'
     bed.mute.add('a')
     for (const node of ['a', 'b']) bed.open(node)
   }
-  const refusedElsewhere = (bed: ForwarderBed): void => {
+  const refusedElsewhere = (bed: ForwarderFixture): void => {
     bed.known = () => 'b'
     bed.lose('a')
   }
-  const away = (bed: ForwarderBed): void => {
+  const away = (bed: ForwarderFixture): void => {
     bed.known = () => 'c'
   }
   expect(await said(silent, refusedElsewhere)).toMatch(/^NOT_DURABLE Node a, which is responsible for /)
@@ -293,7 +293,7 @@ test('a timeout error names the unresponsive node and quotes only nodes that wer
       () => undefined,
     ),
   ).toMatch(/^NOT_OWNER No node responsible for the task was found within 1000 ms/)
-  const stranger = (bed: ForwarderBed): void => {
+  const stranger = (bed: ForwarderFixture): void => {
     bed.rejection = 'a.example did not let this node in'
   }
   expect(await said(stranger, () => undefined)).toBe(
@@ -302,7 +302,7 @@ test('a timeout error names the unresponsive node and quotes only nodes that wer
 })
 
 test('60,000 waiting calls cause only a few probes, then resume in order', async () => {
-  const bed = new ForwarderBed(4, { again: { firstMs: 20, mostMs: 500 } })
+  const bed = new ForwarderFixture(4, { again: { firstMs: 20, maxMs: 500 } })
   const client = new StubClient()
   bed.known = () => 'a'
   bed.hint = () => undefined
@@ -325,7 +325,7 @@ test('60,000 waiting calls cause only a few probes, then resume in order', async
 })
 
 test('all result waits are resent without waiting for the first result', async () => {
-  const bed = new ForwarderBed(1)
+  const bed = new ForwarderFixture(1)
   const client = new StubClient()
   bed.ends = false
   bed.known = () => 'a'
@@ -342,7 +342,7 @@ test('all result waits are resent without waiting for the first result', async (
 test.each([[[undefined]], ['NOT_DURABLE']])(
   'late responses to a timed-out batch do not affect its retry: %s',
   async second => {
-    const bed = new ForwarderBed(2)
+    const bed = new ForwarderFixture(2)
     const client = new StubClient()
     const list = [definition('0-0-0'), definition('1-0-0')]
     bed.owners.splice(0, 2, 'a', 'b')

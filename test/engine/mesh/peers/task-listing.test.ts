@@ -3,15 +3,15 @@
 import { beforeEach, expect, test } from 'vitest'
 import { VirtualClock } from '../../../../sim/virtual-clock.ts'
 import type { LinkResponder, PeerLink } from '../../../../src/engine/mesh/peers/links.ts'
-import { Listing } from '../../../../src/engine/mesh/peers/task-listing.ts'
+import { MeshTaskListing } from '../../../../src/engine/mesh/peers/task-listing.ts'
 import { CarillonError } from '../../../../src/errors.ts'
-import { rangesText } from '../../../../src/model/wire/calls.ts'
+import { encodeRangeSet } from '../../../../src/model/wire/calls.ts'
 
 let clock: VirtualClock
 let answers: Array<(asker: LinkResponder) => void>
-let listing: Listing
+let listing: MeshTaskListing
 
-const ALL = rangesText([0, 1, 2, 3])
+const ALL = encodeRangeSet([0, 1, 2, 3])
 const GOOD = JSON.stringify({ tasks: [{ id: 't' }], after: null, ranges: ALL })
 
 beforeEach(() => {
@@ -25,7 +25,7 @@ beforeEach(() => {
       return 1
     },
   } as unknown as PeerLink
-  listing = new Listing(
+  listing = new MeshTaskListing(
     {
       clock,
       self: 'here',
@@ -36,7 +36,7 @@ beforeEach(() => {
       link: () => link,
       here: () => Promise.reject(new Error('asked here')),
     },
-    { callDeadlineMs: 1000, again: { firstMs: 10, mostMs: 100 } },
+    { callDeadlineMs: 1000, again: { firstMs: 10, maxMs: 100 } },
   )
 })
 
@@ -80,6 +80,6 @@ test('an oversized first response is returned whole and ends the page', async ()
   const large = { id: 't', payload: 'x'.repeat(9 * 1024 * 1024) }
   answers.push(says(JSON.stringify({ tasks: [large], after: '2/t', ranges: ALL })))
   expect(await page()).toEqual({ tasks: [large], after: '2/t' })
-  answers.push(says(JSON.stringify({ tasks: [large], after: '2/t', ranges: rangesText([2]) })))
+  answers.push(says(JSON.stringify({ tasks: [large], after: '2/t', ranges: encodeRangeSet([2]) })))
   expect(await page('2/a')).toEqual({ tasks: [large], after: '2/t' })
 })

@@ -1,5 +1,10 @@
 import { expect, test } from 'vitest'
-import { isWrong, majoritySkew, RIGHT_MS, WRONG_MS } from '../../../../src/engine/mesh/peers/clock-skew.ts'
+import {
+  isWrong,
+  majoritySkew,
+  RECOVERED_SKEW_MS,
+  WRONG_SKEW_MS,
+} from '../../../../src/engine/mesh/peers/clock-skew.ts'
 
 const HOUR = 3_600_000
 
@@ -33,13 +38,14 @@ test('some clock is always trusted, and trusted clocks are close if a majority a
     })
     expect(right.length).toBeGreaterThan(0)
     const agree = Math.max(...nodes.map(own => nodes.filter(other => other === own).length))
-    if (agree > nodes.length / 2) expect(Math.max(...right) - Math.min(...right)).toBeLessThan(2 * WRONG_MS)
+    if (agree > nodes.length / 2)
+      expect(Math.max(...right) - Math.min(...right)).toBeLessThan(2 * WRONG_SKEW_MS)
   }
 })
 
 test('the wrong-clock state does not flap near the threshold', () => {
-  const nearly = WRONG_MS - 100
+  const nearly = WRONG_SKEW_MS - 100
   expect(isWrong([nearly, nearly], false)).toBe(false)
   expect(isWrong([nearly, nearly], true)).toBe(true)
-  expect(isWrong([RIGHT_MS - 1, RIGHT_MS - 1], true)).toBe(false)
+  expect(isWrong([RECOVERED_SKEW_MS - 1, RECOVERED_SKEW_MS - 1], true)).toBe(false)
 })

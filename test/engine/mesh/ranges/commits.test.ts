@@ -5,24 +5,24 @@ import { type CommitParts, Commits } from '../../../../src/engine/mesh/ranges/co
 import { LogPosition } from '../../../../src/engine/runs/commit-log.ts'
 import { CarillonError } from '../../../../src/errors.ts'
 import type { Dot } from '../../../../src/model/task/versions.ts'
-import type { RequiredCopies } from '../../../../src/protocols/replication/acknowledgements.ts'
+import type { AckLevel } from '../../../../src/protocols/replication/acknowledgements.ts'
 
 interface Asked extends Dot {
   readonly range: number
-  readonly copies: RequiredCopies
+  readonly copies: AckLevel
   readonly done: (copies: number) => void
   isGivenUp: boolean
 }
 
 function bed({
-  writesWait = undefined as CarillonError | undefined,
-  copies = 'majority' as RequiredCopies,
+  writesBlockedBy = undefined as CarillonError | undefined,
+  copies = 'majority' as AckLevel,
 } = {}) {
   const asked: Asked[] = []
   const at = { now: 0 }
   const commits = new Commits({ patienceMs: 5000, firmMs: 500 }, {
     replication: {
-      acknowledge: (range: number, dot: Dot, copies: RequiredCopies, done: Asked['done']) => {
+      acknowledge: (range: number, dot: Dot, copies: AckLevel, done: Asked['done']) => {
         const each: Asked = { ...dot, range, copies, done, isGivenUp: false }
         asked.push(each)
         return () => {
@@ -32,8 +32,8 @@ function bed({
     },
     copies: () => copies,
     clock: { monotonic: () => at.now },
-    store: { writesWait, journal: { endLazyWait: () => undefined } },
-    waits: () => undefined,
+    store: { writesBlockedBy, journal: { endLazyWait: () => undefined } },
+    deadlineChanged: () => undefined,
   } as unknown as CommitParts)
   return { commits, asked, at }
 }
@@ -81,7 +81,7 @@ test.each([
   ['STORE_FULL', 'no space left on device'],
   ['STORE_UNREACHABLE', 'Storage error at redis://host: no answer'],
 ] as const)('a commit blocked by storage reports the cause: %s', (code, why) => {
-  const { commits, at } = bed({ writesWait: new CarillonError(code, why) })
+  const { commits, at } = bed({ writesBlockedBy: new CarillonError(code, why) })
   const told: Array<CarillonError | undefined> = []
   commits.committed(TWO, error => told.push(error))
   at.now = 6000

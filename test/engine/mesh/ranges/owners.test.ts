@@ -13,7 +13,7 @@ function bed() {
     self: 'here',
     ranges: 4,
     actors: { nameOf: (actor: number) => `${actor}` },
-    endedStarts: { isLive: (start: string) => (start === '7' ? undefined : start === '1') },
+    incarnations: { isLive: (start: string) => (start === '7' ? undefined : start === '1') },
     replication: () => ({ owner: (range: number) => (range === 3 ? 'here' : 'there') }),
     nodeOf: (store: string) => `node ${store}`,
     changed: (range: number, owns: boolean) => told.push([range, owns]),
@@ -45,10 +45,10 @@ test('takeChanges reports each acquired or released range once', () => {
 test("the rejection for another node's range names the owner", () => {
   const { owners } = bed()
   owners.acquire(1)
-  expect(owners.refusal(1)).toBeUndefined()
-  expect(owners.refusal(2)).toMatchObject({ code: 'NOT_OWNER', owner: 'node there' })
+  expect(owners.rejection(1)).toBeUndefined()
+  expect(owners.rejection(2)).toMatchObject({ code: 'NOT_OWNER', owner: 'node there' })
   // This node is about to acquire range 3.
-  expect(owners.refusal(3)).toMatchObject({ code: 'NOT_OWNER', owner: undefined })
+  expect(owners.rejection(3)).toMatchObject({ code: 'NOT_OWNER', owner: undefined })
 })
 
 test('an attempt of an unknown node is awaited for a limited time after the range is acquired', () => {

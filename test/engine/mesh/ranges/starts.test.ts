@@ -1,7 +1,7 @@
 /** Tests how membership views determine which process incarnations have ended. */
 
 import { expect, test } from 'vitest'
-import { EndedStarts, PAST_STARTS_MAX } from '../../../../src/engine/mesh/ranges/owners.ts'
+import { FORMER_INCARNATIONS_MAX, IncarnationTracker } from '../../../../src/engine/mesh/ranges/owners.ts'
 import { GoneSince } from '../../../../src/engine/mesh/ranges/ranges.ts'
 import type { MemberState, MemberView, StoreId } from '../../../../src/protocols/membership/view.ts'
 
@@ -14,7 +14,7 @@ function view(...entries: Array<readonly [store: string, startId: string, state:
 }
 
 test('an incarnation ends when its member is unreachable, restarts or leaves', () => {
-  const endedStarts = new EndedStarts('me')
+  const endedStarts = new IncarnationTracker('me')
   endedStarts.update(view(['a', 'a1', 'live'], ['b', 'b1', 'live'], ['c', 'c1', 'live']))
   expect(['a1', 'b1', 'c1', 'x'].map(id => endedStarts.isLive(id))).toEqual([true, true, true, undefined])
   endedStarts.update(view(['a', 'a1', 'away'], ['b', 'b2', 'live']))
@@ -24,25 +24,25 @@ test('an incarnation ends when its member is unreachable, restarts or leaves', (
 })
 
 test('the local incarnation never counts as live elsewhere', () => {
-  const endedStarts = new EndedStarts('me')
+  const endedStarts = new IncarnationTracker('me')
   endedStarts.update(view(['a', 'me', 'live']))
   expect(endedStarts.isLive('me')).toBe(false)
 })
 
 test('only current incarnations and the most recently ended ones are remembered', () => {
-  const endedStarts = new EndedStarts('me')
+  const endedStarts = new IncarnationTracker('me')
   const idOf = (n: number): string => `${n}`.padStart(8, '0')
-  const count = PAST_STARTS_MAX + 10
+  const count = FORMER_INCARNATIONS_MAX + 10
   for (let n = 0; n < count; n++)
     endedStarts.update(view(['a', idOf(n), 'live'], ['b', 'b1', 'away'], ['c', 'c1', 'live']))
   expect(['b1', 'c1', idOf(count - 1)].map(id => endedStarts.isLive(id))).toEqual([false, true, true])
   const past = Array.from({ length: count - 1 }, (_, n) => endedStarts.isLive(idOf(n)))
-  expect(past.filter(isLive => isLive === false)).toHaveLength(PAST_STARTS_MAX)
+  expect(past.filter(isLive => isLive === false)).toHaveLength(FORMER_INCARNATIONS_MAX)
   expect(past.slice(0, 9)).toEqual(new Array(9).fill(undefined))
 })
 
 test('an incarnation that reappears in the view is live again', () => {
-  const endedStarts = new EndedStarts('me')
+  const endedStarts = new IncarnationTracker('me')
   for (const stores of [['a'], [], ['a']])
     endedStarts.update(view(...stores.map(a => [a, 'a1', 'live'] as const)))
   expect(endedStarts.isLive('a1')).toBe(true)

@@ -3,7 +3,7 @@
 import { describe, expect, test } from 'vitest'
 import { Transport, type TransportHost } from '../../../../src/engine/mesh/ranges/transport.ts'
 import { Actors } from '../../../../src/model/task/versions.ts'
-import type { Network, NetworkEvents, Plane } from '../../../../src/ports/network.ts'
+import type { Network, NetworkChannel, NetworkEvents } from '../../../../src/ports/network.ts'
 import { batchOf } from '../../../../src/protocols/replication/change-batch.ts'
 import type { ReplicationMessage } from '../../../../src/protocols/replication/messages.ts'
 import { VersionVector } from '../../../../src/protocols/replication/version-vector.ts'
@@ -14,7 +14,7 @@ const ACTOR = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8)
 
 interface Sent {
   readonly peer: string
-  readonly plane: Plane
+  readonly plane: NetworkChannel
   readonly frame: Uint8Array
 }
 
@@ -30,7 +30,7 @@ class NarrowNetwork implements Network {
   async start(_: NetworkEvents): Promise<void> {}
   connect(): void {}
   forget(): void {}
-  isSought(): boolean {
+  isFirstContactPending(): boolean {
     return false
   }
   async stop(): Promise<void> {}
@@ -38,7 +38,7 @@ class NarrowNetwork implements Network {
     this.cut.push(peer)
   }
 
-  send(peer: string, plane: Plane, frame: Uint8Array): boolean {
+  send(peer: string, plane: NetworkChannel, frame: Uint8Array): boolean {
     if (this.credit <= 0) return false
     this.credit--
     this.sent.push({ peer, plane, frame })

@@ -1,13 +1,13 @@
 import { beforeEach, describe, expect, test } from 'vitest'
 import { decodeEnded } from '../../../../src/engine/store/history/ended-run.ts'
-import { History, type HistoryOptions } from '../../../../src/engine/store/history/ended-runs.ts'
-import { allOf } from '../../../../src/engine/store/keys.ts'
+import { RecentResults, type RecentResultsOptions } from '../../../../src/engine/store/history/ended-runs.ts'
+import { keysWithPrefix } from '../../../../src/engine/store/keys.ts'
 import { ByteWriter } from '../../../../src/lib/bytes.ts'
 import { Run, TaskRecord } from '../../../../src/model/task/record.ts'
 import type { RunState } from '../../../../src/model/task/states.ts'
 import { definition } from '../test-bed.ts'
 
-const OPTIONS: HistoryOptions = {
+const OPTIONS: RecentResultsOptions = {
   completedMax: 3,
   completedMs: 1000,
   deadMax: 2,
@@ -16,7 +16,7 @@ const OPTIONS: HistoryOptions = {
 }
 
 describe('recent results', () => {
-  let history: History
+  let history: RecentResults
   let evictedDead: string[]
   /** The simulated index contents, by key. */
   let index: Map<string, Uint8Array>
@@ -25,7 +25,7 @@ describe('recent results', () => {
   beforeEach(() => {
     evictedDead = []
     index = new Map()
-    history = new History(OPTIONS, id => evictedDead.push(id))
+    history = new RecentResults(OPTIONS, id => evictedDead.push(id))
   })
 
   function record(id: string, recurring = false, name = 'mail'): TaskRecord {
@@ -49,8 +49,8 @@ describe('recent results', () => {
   }
 
   function restart(): void {
-    history = new History(OPTIONS, id => evictedDead.push(id))
-    const r = Buffer.from(allOf('r').gte).toString('latin1')
+    history = new RecentResults(OPTIONS, id => evictedDead.push(id))
+    const r = Buffer.from(keysWithPrefix('r').gte).toString('latin1')
     const entries = [...index].filter(([key]) => key.startsWith(r))
     history.adopt(entries.map(([, value]) => decodeEnded(value, 1)))
   }
@@ -152,7 +152,7 @@ describe('recent results', () => {
     end(task, 2, 'failed', false)
     spill(() => {
       end(task, 3, 'completed', false)
-      expect(history.youngOf('a').map(({ run }) => run.instant)).toEqual([2, 3])
+      expect(history.unflushedRunsOf('a').map(({ run }) => run.instant)).toEqual([2, 3])
     })
     expect(task.kept).toEqual([2, 3])
     spill()

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { PastOwners, SEEN_KEY } from '../../../../src/engine/store/history/past-owners.ts'
+import { OwnershipHistory, SEEN_KEY } from '../../../../src/engine/store/history/past-owners.ts'
 import type { StoreOp } from '../../../../src/ports/store.ts'
 
 const MINUTE = 60_000
@@ -32,8 +32,8 @@ const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 const disk = new Disk()
 let now = 20_000 * DAY
 
-function open(): PastOwners {
-  const owners = new PastOwners(disk as never, () => now)
+function open(): OwnershipHistory {
+  const owners = new OwnershipHistory(disk as never, () => now)
   owners.open(disk.entries.get(hex(SEEN_KEY)))
   return owners
 }
@@ -41,9 +41,9 @@ function open(): PastOwners {
 test('past owners are known except for periods when this node was down', async () => {
   const from = now
   let owners = open()
-  owners.note(4, range => (range < 2 ? 'a' : 'b'))
+  owners.recordOwners(4, range => (range < 2 ? 'a' : 'b'))
   now += 10 * MINUTE
-  owners.note(4, range => (range === 3 ? undefined : 'b'))
+  owners.recordOwners(4, range => (range === 3 ? undefined : 'b'))
   // These entries are still only in memory.
   expect(await owners.ownerAt(0, from + MINUTE)).toBe('a')
   expect(await owners.ownerAt(0, now)).toBe('b')
@@ -55,7 +55,7 @@ test('past owners are known except for periods when this node was down', async (
 
   now += 30 * MINUTE
   owners = open()
-  owners.note(4, () => 'c')
+  owners.recordOwners(4, () => 'c')
   expect(await owners.ownerAt(1, from + MINUTE)).toBe('a')
   expect(await owners.ownerAt(1, seen - MINUTE)).toBe('b')
   expect(await owners.ownerAt(1, seen + MINUTE)).toBeUndefined()
@@ -65,18 +65,18 @@ test('past owners are known except for periods when this node was down', async (
 test('ownership changes are capped per day, omitted ones are unknown, and current owners never expire', async () => {
   const owners = open()
   now = Math.ceil(now / DAY) * DAY
-  for (let i = 0; i < 300; i++, now += MINUTE) owners.note(1, () => `n${i}`)
+  for (let i = 0; i < 300; i++, now += MINUTE) owners.recordOwners(1, () => `n${i}`)
   const before = disk.entries.size
   disk.write(owners.takeOps())
   expect(disk.entries.size - before).toBeLessThanOrEqual(200)
   expect(await owners.ownerAt(0, now - 290 * MINUTE)).toBe('n10')
   now += 2 * DAY
-  owners.note(1, () => 'last')
+  owners.recordOwners(1, () => 'last')
   expect(await owners.ownerAt(0, now - 2 * DAY - 10 * MINUTE)).toBeUndefined()
   expect(await owners.ownerAt(0, now)).toBe('last')
 
   now += 40 * DAY
-  await owners.forget(now - 30 * DAY)
+  await owners.expireBefore(now - 30 * DAY)
   disk.write(owners.takeOps())
   expect(disk.entries.size).toBeLessThan(5)
   expect(await open().ownerAt(0, now)).toBe('last')

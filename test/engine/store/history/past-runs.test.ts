@@ -1,34 +1,34 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../../sim/seeded-random.ts'
-import { PAST_RUNS_DEFAULTS, type PastRunsOptions } from '../../../../src/engine/store/history/options.ts'
-import { copiedFrom } from '../../../../src/engine/store/history/past-copies.ts'
-import type { PastQuery, PastReader } from '../../../../src/engine/store/history/past-reader.ts'
+import { RUN_HISTORY_DEFAULTS, type RunHistoryOptions } from '../../../../src/engine/store/history/options.ts'
+import { decodeHistoryPage } from '../../../../src/engine/store/history/past-copies.ts'
+import type { HistoryReader, HistoryScan } from '../../../../src/engine/store/history/past-reader.ts'
 import {
   classOf,
-  encodePast,
-  PAST_META_KEY,
-  placeKey,
-  placeOfPast,
+  encodeHistoryRun,
+  encodePosition,
+  HISTORY_META_KEY,
+  historyPositionOf,
 } from '../../../../src/engine/store/history/past-run.ts'
-import { openJson, sealJson } from '../../../../src/lib/checksum.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../../../src/lib/checksum.ts'
 import { Run, TaskRecord } from '../../../../src/model/task/record.ts'
 import type { RunState } from '../../../../src/model/task/states.ts'
-import { definition, StoreBed } from '../test-bed.ts'
+import { definition, StoreFixture } from '../test-bed.ts'
 
 const HOUR = 3_600_000
 const DAY = 24 * HOUR
 
 describe('run history', () => {
-  let bed: StoreBed
+  let bed: StoreFixture
   let isOpen: boolean
 
-  async function open(past: Partial<PastRunsOptions> = {}): Promise<void> {
-    await bed.open({ past: { ...PAST_RUNS_DEFAULTS, ...past } })
+  async function open(past: Partial<RunHistoryOptions> = {}): Promise<void> {
+    await bed.open({ past: { ...RUN_HISTORY_DEFAULTS, ...past } })
     isOpen = true
   }
 
   beforeEach(() => {
-    bed = new StoreBed()
+    bed = new StoreFixture()
     isOpen = false
   })
 
@@ -52,13 +52,13 @@ describe('run history', () => {
     tasks.history.add(record, run, true)
   }
 
-  async function listed(query: Partial<PastQuery> = {}): Promise<string[]> {
+  async function listed(query: Partial<HistoryScan> = {}): Promise<string[]> {
     const ids: string[] = []
     let after: Uint8Array | undefined
     do {
       const page = await bed.run(
-        bed.tasks.readPast(
-          (past: PastReader) =>
+        bed.tasks.readHistory(
+          (past: HistoryReader) =>
             past.page({
               ...{ since: 0, until: 1e15, state: undefined, ranges: undefined, limit: 3, fits: () => true },
               ...{ ...query, after },
@@ -74,20 +74,20 @@ describe('run history', () => {
 
   async function completed(): Promise<number> {
     let count = 0
-    const all = bed.tasks.history.past?.counts.between(0, 1e9)
+    const all = bed.tasks.history.runHistory?.counts.between(0, 1e9)
     for await (const { counts } of all ?? []) for (const [sum = 0] of counts.values()) count += sum
     return count
   }
 
   test('writes the latest notes in slices, or in one batch without a slice size', async () => {
     await open()
-    const { past } = bed.tasks.history
+    const { runHistory: past } = bed.tasks.history
     const note = (id: string, text: string) =>
-      past.note({ range: 0, instant: 1, id }, () => ({ attempts: [], lines: [{ at: 1, text }] }), true)
+      past.queueNotes({ range: 0, instant: 1, id }, () => ({ attempts: [], lines: [{ at: 1, text }] }), true)
     const slices = []
-    past.noted = notes => {
+    past.onNotesWritten = notes => {
       if (slices.length === 0) for (const id of ['t0', 't199']) note(id, 'newer')
-      slices.push(notes.map(({ value }) => openJson(value, 'notes', read => read.lines[0].text)))
+      slices.push(notes.map(({ value }) => parseChecksummedJson(value, 'notes', read => read.lines[0].text)))
     }
     for (let i = 0; i < 200; i++) note(`t${i}`, 'first')
     await bed.run(past.writeNotes(64))
@@ -101,7 +101,7 @@ describe('run history', () => {
   test('keeps a run that finishes during a flush', async () => {
     await open()
     end('a')
-    const { past } = bed.tasks.history
+    const { runHistory: past } = bed.tasks.history
     await bed.run(past?.counts.load() ?? Promise.resolve())
     const { stored } = past?.takeOps(1) ?? { stored: () => undefined }
     end('b')
@@ -144,7 +144,7 @@ describe('run history', () => {
     await bed.settle()
     const sweep = async (): Promise<void> => {
       for (let i = 0; i < 5; i++) {
-        bed.tasks.history.past?.sweep(bed.clock.now())
+        bed.tasks.history.runHistory?.sweep(bed.clock.now())
         await bed.clock.advanceBy(60_000)
       }
     }
@@ -160,15 +160,15 @@ describe('run history', () => {
 
   test('retains the notes of a run that is still only in the journal', async () => {
     await open({ othersMs: 365 * DAY, failedMs: HOUR })
-    const { past } = bed.tasks.history
+    const { runHistory: past } = bed.tasks.history
     const place = { range: bed.tasks.rangeOf('done'), id: 'done', instant: bed.clock.now() }
     end('done')
-    past.note(place, () => ({ attempts: [], lines: [{ at: 1, line: 'sent' }] }), true)
+    past.queueNotes(place, () => ({ attempts: [], lines: [{ at: 1, line: 'sent' }] }), true)
     await bed.clock.advanceBy(3 * HOUR)
     past.sweep(bed.clock.now())
     await bed.clock.advanceBy(60_000)
-    expect(past.fresh).toHaveLength(1)
-    const notes = await bed.run(bed.tasks.readPast(reader => reader.allNotesOf(place), undefined))
+    expect(past.unflushed).toHaveLength(1)
+    const notes = await bed.run(bed.tasks.readHistory(reader => reader.allNotesOf(place), undefined))
     expect(notes?.lines).toEqual([{ at: 1, line: 'sent' }])
   })
 
@@ -227,19 +227,23 @@ describe('run history', () => {
     const written = { gte: Uint8Array.of(0x68, 0x6c), lt: Uint8Array.of(0x68, 0x6d) }
     expect(await bed.run(bed.store.cursor(written).next(9))).toHaveLength(1)
     await bed.run(bed.store.clear(written))
-    const [meta] = (await bed.run(bed.store.getMany([PAST_META_KEY]))) as [Uint8Array]
-    const { hasSuccesses: _, ...earlier } = openJson(meta, '', value => value as Record<string, unknown>)
-    const ops = [{ type: 'put', key: PAST_META_KEY, value: sealJson(earlier) }] as const
+    const [meta] = (await bed.run(bed.store.getMany([HISTORY_META_KEY]))) as [Uint8Array]
+    const { hasSuccesses: _, ...earlier } = parseChecksummedJson(
+      meta,
+      '',
+      value => value as Record<string, unknown>,
+    )
+    const ops = [{ type: 'put', key: HISTORY_META_KEY, value: toChecksummedJson(earlier) }] as const
     await bed.run(bed.store.write(ops, { sync: true }))
     bed.crash()
     await open({ othersMs: HOUR })
     await clock.advanceBy(2 * HOUR)
     for (let i = 0; i < 3; i++) {
-      bed.tasks.history.past?.sweep(clock.now())
+      bed.tasks.history.runHistory?.sweep(clock.now())
       await clock.advanceBy(60_000)
     }
     expect(await listed()).toEqual([])
-    const found = bed.tasks.history.past?.successes.of([record]) ?? Promise.resolve([])
+    const found = bed.tasks.history.runHistory?.successes.of([record]) ?? Promise.resolve([])
     expect(await bed.run(found)).toMatchObject([{ startedAt, took: [400] }])
   })
 
@@ -248,13 +252,13 @@ describe('run history', () => {
     for (let i = 0; i < 40; i++) end(`task${i}`, i % 10 === 0 ? 'failed' : 'completed')
     await bed.settle()
     for (let i = 0; i < 5; i++) {
-      bed.tasks.history.past?.sweep(bed.clock.now())
+      bed.tasks.history.runHistory?.sweep(bed.clock.now())
       await bed.clock.advanceBy(60_000)
     }
     const ids = await listed()
     expect(ids.length).toBeLessThan(30)
     expect(ids.filter(id => Number(id.slice(4)) % 10 === 0)).toHaveLength(4)
-    const sizes = [...(bed.tasks.history.past?.classes.values() ?? [])]
+    const sizes = [...(bed.tasks.history.runHistory?.classes.values() ?? [])]
     expect(sizes.reduce((sum, bytes) => sum + bytes, 0)).toBeLessThanOrEqual(3000)
   })
 
@@ -262,20 +266,20 @@ describe('run history', () => {
     const random = new SeededRandom('past runs')
     const run = Object.assign(new Run(5, false), { state: 'completed', endedAt: 9 })
     const ended = { taskId: 'a', name: 'mail', range: 1, life: 7, firstLife: true, recurring: false, run }
-    const place = placeKey(placeOfPast(ended))
-    const value = encodePast({ ended, start: new Uint8Array(4) })
+    const place = encodePosition(historyPositionOf(ended))
+    const value = encodeHistoryRun({ ended, start: new Uint8Array(4) })
     const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64')
     const given = (kind: number, at: Uint8Array, of: Uint8Array): unknown => ({
       ...{ runs: [[kind, text(at), text(of), '']], starts: {}, counts: [], after: null },
     })
-    expect(copiedFrom(given(classOf(DAY, false), place, value)).runs).toHaveLength(1)
-    expect(() => copiedFrom(given(classOf(DAY, true), place, value))).toThrow('class')
+    expect(decodeHistoryPage(given(classOf(DAY, false), place, value)).runs).toHaveLength(1)
+    expect(() => decodeHistoryPage(given(classOf(DAY, true), place, value))).toThrow('class')
     for (let i = 0; i < 300; i++) {
       const bytes = value.slice()
       const at = Math.floor(random.float() * bytes.length)
       bytes[at] = (bytes[at] as number) ^ (1 + Math.floor(random.float() * 255))
       try {
-        copiedFrom(given(classOf(DAY, false), place, bytes))
+        decodeHistoryPage(given(classOf(DAY, false), place, bytes))
         // Only the start ID prefix is outside the checksum.
         expect(at).toBeLessThan(5)
       } catch (error) {
@@ -283,6 +287,6 @@ describe('run history', () => {
       }
     }
     for (const answer of [null, 1, {}, { runs: [[]] }, { runs: [], counts: [[1]], starts: {}, after: null }])
-      expect(() => copiedFrom(answer)).toThrow()
+      expect(() => decodeHistoryPage(answer)).toThrow()
   })
 })

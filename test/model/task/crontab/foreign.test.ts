@@ -7,7 +7,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { isCarillonError } from '../../../../src/errors.ts'
 import { parseCrontab } from '../../../../src/model/task/crontab/parse.ts'
-import { asQuartzMeansIt } from '../../../../src/model/task/schedule/foreign/cron-fields.ts'
+import { quartzInterpretation } from '../../../../src/model/task/schedule/foreign/cron-fields.ts'
 import { type OccurrenceSpec, occurrences } from '../../../../src/model/task/schedule/recurrence.ts'
 
 const FROM = Date.UTC(2026, 0, 31, 12)
@@ -91,7 +91,7 @@ test.each([
   ['0 0 9 * * 1-5', undefined],
   ['0 9 ? * 2', undefined],
 ])('%s is %s in Quartz', (pattern, meant) => {
-  expect(asQuartzMeansIt(pattern)).toBe(meant)
+  expect(quartzInterpretation(pattern)).toBe(meant)
 })
 
 test.each([

@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { CarillonError } from '../../../../src/errors.ts'
 import { idOfKey } from '../../../../src/model/task/derived-ids.ts'
-import { exportedTask } from '../../../../src/model/task/options/export.ts'
+import { toExportedTask } from '../../../../src/model/task/options/export.ts'
 import type { TaskOptions } from '../../../../src/model/task/options/options.ts'
 import { defineTask } from '../../../../src/model/task/options/validate.ts'
 import { DEFAULT_POLICY, PROFILES, policyText } from '../../../../src/model/task/policy.ts'
@@ -96,7 +96,7 @@ test('an exported task reimports unchanged, for any options and node profile', (
       const payload = before.payload === undefined ? undefined : JSON.parse(before.payload)
       const keyTtlMs = before.keyTtlMs || undefined
       const view = { ...before, payload, keyTtlMs, state: 'scheduled', occurrences: 0 } as unknown as TaskView
-      const line = JSON.stringify(exportedTask(view))
+      const line = JSON.stringify(toExportedTask(view))
       expect(defined(JSON.parse(line), there), line).toEqual(before)
     }),
     { numRuns: 2000, seed: 3 },

@@ -134,7 +134,7 @@ test.each([
   [' @Daily ', '0 0 * * *'],
 ])('reads %s as %s', (macro, pattern) => {
   expect(times(macro, 5)).toEqual(times(pattern, 5))
-  expect(parseCron(macro).byElapsedTime).toBe(parseCron(pattern).byElapsedTime)
+  expect(parseCron(macro).isIntervalLike).toBe(parseCron(pattern).isIntervalLike)
 })
 
 test('finds 29 February across a century without one, and on one weekday only', () => {
@@ -160,9 +160,9 @@ test('supports years before 1970', () => {
 
 test('a wildcard minute or hour makes a pattern follow elapsed time, as in cron', () => {
   for (const pattern of ['0 * * * *', '0 */2 * * *', '* 0-23 * * *', '*/15 2 * * *', '5 */10 1 * * *'])
-    expect([pattern, parseCron(pattern).byElapsedTime]).toEqual([pattern, true])
+    expect([pattern, parseCron(pattern).isIntervalLike]).toEqual([pattern, true])
   for (const pattern of ['0 9 * * *', '0-59 0-23 * * *', '*/5 0 1 * * *', '5,*/10 2 * * *', '@daily'])
-    expect([pattern, parseCron(pattern).byElapsedTime]).toEqual([pattern, false])
+    expect([pattern, parseCron(pattern).isIntervalLike]).toEqual([pattern, false])
 })
 
 test.each([

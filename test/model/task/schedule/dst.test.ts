@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { idOfKey } from '../../../../src/model/task/derived-ids.ts'
 import { defineTask } from '../../../../src/model/task/options/validate.ts'
 import { recurrenceOf } from '../../../../src/model/task/schedule/recurrence.ts'
-import { type CronSchedule, keptDst } from '../../../../src/model/task/schedule/schedule.ts'
+import { type CronSchedule, storedDstPolicy } from '../../../../src/model/task/schedule/schedule.ts'
 
 const AUTO = { gap: 'auto', overlap: 'auto' } as const
 const REAL = { gap: 'skip', overlap: 'both' } as const
@@ -26,9 +26,15 @@ test.each([
 
 test('an explicit DST policy is preserved, and UTC keeps the auto policy', () => {
   const pattern = '*/15 2 * * *'
-  expect(keptDst(pattern, 'Europe/Paris', { gap: 'shift' })).toEqual({ gap: 'shift', overlap: 'both' })
-  expect(keptDst(pattern, 'Europe/Paris', { overlap: 'second' })).toEqual({ gap: 'skip', overlap: 'second' })
-  expect(keptDst(pattern, 'UTC')).toEqual(AUTO)
+  expect(storedDstPolicy(pattern, 'Europe/Paris', { gap: 'shift' })).toEqual({
+    gap: 'shift',
+    overlap: 'both',
+  })
+  expect(storedDstPolicy(pattern, 'Europe/Paris', { overlap: 'second' })).toEqual({
+    gap: 'skip',
+    overlap: 'second',
+  })
+  expect(storedDstPolicy(pattern, 'UTC')).toEqual(AUTO)
 })
 
 test('a task stored by version 0.1.0 keeps its DST behaviour', () => {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { lastInstantOf } from '../../../../src/cli/instants.ts'
-import { readLastInstant } from '../../../../src/model/task/schedule/instant.ts'
+import { parseEndTimeArg } from '../../../../src/cli/instants.ts'
+import { readInclusiveEnd } from '../../../../src/model/task/schedule/instant.ts'
 import { occurrences } from '../../../../src/model/task/schedule/recurrence.ts'
 import { meshOf } from '../../../testing/meshes.ts'
 
@@ -21,9 +21,9 @@ test.each([
   ['2024-04-06', 'America/Santiago', '2024-04-07T03:59:59.999Z'],
 ])('the end %s in %s is %s in the library and the CLI', (text, tz, expected) => {
   const at = Date.parse(expected)
-  expect(readLastInstant(text, 'end', { tz })).toBe(at)
-  expect(lastInstantOf(text, '--end', { now: 0, zone: tz, side: 'future' })).toBe(at)
-  expect(lastInstantOf(`${text} ${tz}`, '--end', { now: 0, zone: 'UTC', side: 'future' })).toBe(at)
+  expect(readInclusiveEnd(text, 'end', { tz })).toBe(at)
+  expect(parseEndTimeArg(text, '--end', { now: 0, zone: tz, side: 'future' })).toBe(at)
+  expect(parseEndTimeArg(`${text} ${tz}`, '--end', { now: 0, zone: 'UTC', side: 'future' })).toBe(at)
 })
 
 // Version 0.3.0 stored a date as the first millisecond of that day.

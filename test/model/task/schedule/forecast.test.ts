@@ -2,9 +2,14 @@
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { nextInstants } from '../../../../dashboard/lines.ts'
+import { nextOccurrences } from '../../../../dashboard/lines.ts'
 import { DEFAULT_POLICY } from '../../../../src/model/task/policy.ts'
-import { Forecast, isInHerd, MINUTES, spreadFor } from '../../../../src/model/task/schedule/forecast.ts'
+import {
+  FORECAST_MINUTES,
+  Forecast,
+  isInHerd,
+  suggestedJitterMs,
+} from '../../../../src/model/task/schedule/forecast.ts'
 import { recurrenceOf } from '../../../../src/model/task/schedule/recurrence.ts'
 import type { Schedule } from '../../../../src/model/task/schedule/schedule.ts'
 import type { TaskView } from '../../../../src/model/task/views.ts'
@@ -47,9 +52,9 @@ test('the forecast for each minute equals its number of occurrences', () => {
       const tasks = list.map(([schedule, more], i) => taskOf(`t${i}`, { ...schedule, ...more }))
       const forecast = new Forecast(NOW)
       for (const task of tasks) forecast.add(task)
-      const wanted = new Float64Array(MINUTES)
-      const end = forecast.from + MINUTES * MINUTE
-      for (const at of tasks.flatMap(task => nextInstants(task, end - 1, 200_000))) {
+      const wanted = new Float64Array(FORECAST_MINUTES)
+      const end = forecast.from + FORECAST_MINUTES * MINUTE
+      for (const at of tasks.flatMap(task => nextOccurrences(task, end - 1, 200_000))) {
         const minute = Math.floor((at - forecast.from) / MINUTE)
         wanted[minute] = (wanted[minute] ?? 0) + 1
       }
@@ -74,8 +79,8 @@ test('a minute far above the usual load is a herd, and similar herds are grouped
   const [seven, hours] = forecast.herds()
   expect(seven).toMatchObject({ name: 'digest', count: 560, own: 500, at: [Date.UTC(2026, 9, 25, 6)] })
   expect(hours?.at).toHaveLength(22)
-  expect(spreadFor(seven!, forecast.usual)).toBe(60 * MINUTE)
-  expect(spreadFor(hours!, forecast.usual)).toBe(10 * MINUTE)
+  expect(suggestedJitterMs(seven!, forecast.median)).toBe(60 * MINUTE)
+  expect(suggestedJitterMs(hours!, forecast.median)).toBe(10 * MINUTE)
 })
 
 test('a herd contains the recurring tasks without jitter that start in its minute', () => {

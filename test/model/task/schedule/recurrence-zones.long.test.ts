@@ -6,10 +6,10 @@
 
 import { expect, test } from 'vitest'
 import { recurrenceOf } from '../../../../src/model/task/schedule/recurrence.ts'
-import { keptDst } from '../../../../src/model/task/schedule/schedule.ts'
+import { storedDstPolicy } from '../../../../src/model/task/schedule/schedule.ts'
 import { zoneOf } from '../../../../src/model/task/schedule/zone.ts'
 import {
-  judge,
+  expectedOccurrences,
   type OffsetReader,
   offsetReader,
   type Policy,
@@ -77,7 +77,7 @@ test('occurrences match brute force around every transition of every zone', () =
     for (let i = 0; i < CASES; i++, turn++) {
       const pattern = patterns[turn % patterns.length] ?? ''
       const dst: Policy = { gap: gaps[turn % 3] ?? 'auto', overlap: overlaps[turn % 4] ?? 'auto' }
-      const expected = judge(walked, pattern, dst, from, to)
+      const expected = expectedOccurrences(walked, pattern, dst, from, to)
       for (const { tz } of sharing) {
         const got = fires(pattern, tz, dst, from, to)
         compared++
@@ -117,7 +117,9 @@ test('patterns with seconds match brute force around transitions', () => {
       for (const gap of gaps) {
         for (const overlap of overlaps) {
           const dst = { gap, overlap }
-          expect(fires(pattern, tz, dst, from, to)).toEqual(judge(walked, pattern, dst, from, to))
+          expect(fires(pattern, tz, dst, from, to)).toEqual(
+            expectedOccurrences(walked, pattern, dst, from, to),
+          )
         }
       }
     }
@@ -134,7 +136,9 @@ test('occurrences match brute force after 2037', () => {
       const walked = walk(offsetAt, from - 2 * HOUR_MS, to + 2 * HOUR_MS)
       for (const pattern of patternsFor(at, before, after)) {
         const dst = { gap: 'auto', overlap: 'auto' } as const
-        expect(iso(fires(pattern, tz, dst, from, to))).toEqual(iso(judge(walked, pattern, dst, from, to)))
+        expect(iso(fires(pattern, tz, dst, from, to))).toEqual(
+          iso(expectedOccurrences(walked, pattern, dst, from, to)),
+        )
       }
     }
   }
@@ -191,7 +195,7 @@ function patternsFor(at: number, before: number, after: number): string[] {
 }
 
 function fires(pattern: string, tz: string, written: Policy, from: number, to: number): number[] {
-  const dst = keptDst(pattern, tz, written)
+  const dst = storedDstPolicy(pattern, tz, written)
   const recurrence = recurrenceOf({ kind: 'cron', pattern, tz, dst }, 'id')
   const found: number[] = []
   for (let at = recurrence.next(from - 1); at !== undefined && at <= to; at = recurrence.next(at))

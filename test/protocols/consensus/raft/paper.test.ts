@@ -46,7 +46,7 @@ const termsOf = (raft: Raft): number[] => raft.log.entries.map(({ term }) => ter
 /** Elects the member as leader of the next term. */
 function leads(raft: Raft): void {
   const others = raft.log.voters.voters.filter(id => id !== 'a')
-  raft.gone(undefined)
+  raft.reportUnreachable(undefined)
   raft.tick(1)
   saidBy(raft)
   for (const trial of [true, false]) {
@@ -269,7 +269,7 @@ describe('a leader', () => {
     for (let i = 0; i < 3; i++) world.propose()
     world.settle(100)
     world.cuts.clear()
-    leader.raft.handOver(heir)
+    leader.raft.transferLeadership(heir)
     expect(leader.raft.propose(Buffer.from('late'))).toBeUndefined()
     world.settle(300)
     expect(world.leader?.id).toBe(heir)
@@ -283,7 +283,7 @@ describe('a leader', () => {
     if (leader === undefined) throw new Error('nobody leads')
     const heir = ['a', 'b', 'c'].find(id => id !== leader.id) as string
     world.crash(world.of(heir))
-    leader.raft.handOver(heir)
+    leader.raft.transferLeadership(heir)
     world.settle(1500)
     expect(leader.raft.propose(Buffer.from('x'))).toBeDefined()
   })

@@ -38,7 +38,7 @@ describe('a group', () => {
     world.settle(5000)
     const first = world.leader?.id as string
     world.crash(world.of(first))
-    for (const { raft } of world.up) raft.gone(first)
+    for (const { raft } of world.up) raft.reportUnreachable(first)
     world.settle(150)
     expect(world.leader).toBeDefined()
   })
@@ -64,7 +64,7 @@ describe('an idle group', () => {
     world.propose()
     world.idle(60)
     expect(world.committed.size).toBe(2)
-    expect(world.up.every(({ raft }) => raft.isAtRest)).toBe(false)
+    expect(world.up.every(({ raft }) => raft.isIdle)).toBe(false)
   })
 
   test('replaces a silently crashed leader once the group is needed', () => {
@@ -81,8 +81,8 @@ describe('an idle group', () => {
     const member = world.of(first)
     world.crash(member)
     world.boot(member)
-    member.raft.passTime(world.now)
-    member.raft.gone(undefined)
+    member.raft.advanceTime(world.now)
+    member.raft.reportUnreachable(undefined)
     world.idle(200)
     expect(world.leader?.id).toBe(first)
   })
@@ -96,7 +96,7 @@ describe('an idle group', () => {
       world.idle(3000)
     }
     world.idle(5000)
-    expect(world.of(first).raft.isAtRest).toBe(true)
+    expect(world.of(first).raft.isIdle).toBe(true)
     world.boot(away)
     world.idle(5000)
     expect(away.raft.commit).toBe(world.of(first).raft.commit)
@@ -123,7 +123,7 @@ describe('a leader', () => {
   test('transfers leadership without an election timeout', () => {
     const { world, others } = led()
     const [heir = ''] = others
-    world.leader?.raft.handOver(heir)
+    world.leader?.raft.transferLeadership(heir)
     world.settle(100)
     expect(world.leader?.id).toBe(heir)
   })
@@ -184,7 +184,7 @@ test('a sole voter that crashes before persisting new voters remains the only po
   while (world.net.length > 0) world.deliver()
   for (const id of ['b', 'c']) while (world.of(id).writing.length > 0) world.sync(world.of(id))
   world.crash(first)
-  for (const id of ['b', 'c']) world.of(id).raft.gone('a')
+  for (const id of ['b', 'c']) world.of(id).raft.reportUnreachable('a')
   world.settle(2000)
   expect(world.leader).toBeUndefined()
   world.boot(first)
@@ -277,7 +277,7 @@ function explore(seed: number, mood: Mood, mistake?: World['mistake']): World {
         world.settle(world.random.float() * 3000)
       }
     } else if (chance(0.2) && member.isUp) world.compact(member)
-    else if (chance(0.1)) world.leader?.raft.handOver(pick(all))
+    else if (chance(0.1)) world.leader?.raft.transferLeadership(pick(all))
   }
   for (const member of world.members.values()) if (!member.isUp) world.boot(member)
   world.settle(12_000)

@@ -51,7 +51,7 @@ class Small extends World {
       if (this.left.timeouts > 0 && this.of(id).raft.role !== 'leader') events.push(['timeouts', i])
       if (this.left.restarts > 0) events.push(['restarts', i])
       if (this.left.proposals > 0 && this.of(id).raft.role === 'leader') events.push(['proposals', i])
-      if (this.left.changes > 0 && this.of(id).raft.mayAct) events.push(['changes', i])
+      if (this.left.changes > 0 && this.of(id).raft.isReadyLeader) events.push(['changes', i])
     }
     return events
   }

@@ -90,7 +90,7 @@ export class World {
   }
 
   get leader(): Member | undefined {
-    return this.up.filter(({ raft }) => raft.mayAct).sort((a, b) => b.raft.term - a.raft.term)[0]
+    return this.up.filter(({ raft }) => raft.isReadyLeader).sort((a, b) => b.raft.term - a.raft.term)[0]
   }
 
   of(id: string): Member {

@@ -3,13 +3,13 @@
 import { expect, test } from 'vitest'
 import type { Process } from '../../../../sim/replication/process.ts'
 import type { Replica } from '../../../../src/protocols/replication/range/replica.ts'
-import { Bed } from '../bed.ts'
+import { ReplicationFixture } from '../bed.ts'
 
 const TASK = { everyMs: 1000, count: 1e6, runMs: 600 }
 
 /** Partitions the replica at index `place`. It keeps running a task that the other two cancel and drop. */
-function forgottenBut(place: number): { bed: Bed; alone: string; others: string[] } {
-  const bed = new Bed()
+function forgottenBut(place: number): { bed: ReplicationFixture; alone: string; others: string[] } {
+  const bed = new ReplicationFixture()
   const alone = bed.list()[place] as string
   const others = bed.list().filter(store => store !== alone)
   const call = bed.world.clients.call.bind(bed.world.clients)
@@ -34,7 +34,7 @@ function forgottenBut(place: number): { bed: Bed; alone: string; others: string[
   return { bed, alone, others }
 }
 
-function isOver(bed: Bed): void {
+function isOver(bed: ReplicationFixture): void {
   const { length } = bed.starts('task')
   bed.pass(5000)
   expect(bed.holders('task')).toEqual([])

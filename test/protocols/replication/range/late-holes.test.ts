@@ -2,19 +2,19 @@
 
 import { expect, test } from 'vitest'
 import { RangeWriter } from '../../../../src/protocols/replication/range/range-changes.ts'
-import { Bed } from '../bed.ts'
+import { ReplicationFixture } from '../bed.ts'
 
 test('the hole for an unreadable change survives a sync that started earlier', () => {
-  const bed = new Bed()
+  const bed = new ReplicationFixture()
   const [owner, replica] = bed.list() as [string, string, string]
   bed.answered(bed.world.clients.call('create', 'task', owner, { at: bed.inMs(60_000) }))
   bed.pass(1000)
   const range = bed.site(replica).process?.replication.replica(0)
-  const dot = [...(range?.applied.cleanDots() ?? [])].find(({ n }) => n > 0)
+  const dot = [...(range?.applied.contiguousDots() ?? [])].find(({ n }) => n > 0)
   expect(bed.armed()).toEqual([owner])
   if (range === undefined || dot === undefined) throw new Error('nothing was written')
   const synced = range.flush(bed.world.agenda.now)
-  range.remoteChanges.unreadable(dot.actor, dot.n)
+  range.remoteChanges.markUnreadable(dot.actor, dot.n)
   synced()
   expect(range.synced.holes).toEqual([dot])
   expect(range.synced.covers(dot.actor, dot.n)).toBe(false)

@@ -4,7 +4,7 @@
  */
 
 import { expect, test } from 'vitest'
-import { FormerLists } from '../../../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../../../src/protocols/replication/former-lists.ts'
 import type { ReplicationMessage, Stable } from '../../../../src/protocols/replication/messages.ts'
 import { REPLICATION_DEFAULTS } from '../../../../src/protocols/replication/options.ts'
 import { ChangeLog } from '../../../../src/protocols/replication/range/change-log.ts'
@@ -27,7 +27,7 @@ class Site {
   viewId = 'v1'
   role: RangeRole
   synced = VersionVector.EMPTY
-  lists = FormerLists.NONE
+  lists = FormerReplicaSets.NONE
 
   constructor(self: string, role: RangeRole) {
     this.role = role
@@ -65,7 +65,7 @@ class Site {
 
   says(store: string, has: VersionVector): void {
     const peer = new PeerProgress()
-    peer.reports(has, 0)
+    peer.onReport(has, 0)
     this.peers.set(store, peer)
   }
 
@@ -113,10 +113,10 @@ test('a stable message requires the same view, a sender in the replica set and n
   site.stability.receive(A, word(vector(5), vector(5), 'v0'))
   site.stability.receive('d', word(vector(5), vector(5)))
   site.check()
-  site.lists = FormerLists.NONE.add([A, 'd'], 2, 0)
+  site.lists = FormerReplicaSets.NONE.add([A, 'd'], 2, 0)
   site.stability.receive(A, word(vector(5), vector(5)))
   site.check()
-  site.lists = FormerLists.NONE
+  site.lists = FormerReplicaSets.NONE
   site.stability.receive(A, word(vector(4), vector(9)))
   site.viewId = 'v2'
   site.stability.viewChanged()

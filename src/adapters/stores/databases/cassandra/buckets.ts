@@ -10,7 +10,7 @@
 import { toLatin1 } from '../../../../lib/bytes.ts'
 import type { KeyRange, StoreOp } from '../../../../ports/store.ts'
 import type { Entry } from '../database-store.ts'
-import { type Bucket, type Directory, inOrder } from './directory.ts'
+import { type Bucket, compareStartKeys, type Directory } from './directory.ts'
 import type { Partitions } from './partitions.ts'
 
 export interface BucketSizes {
@@ -34,7 +34,7 @@ const CLEARED_MAX = 1000
 /** Encoding overhead of one operation in an intent. */
 const OP_BYTES = 8
 
-export interface Plan {
+export interface BucketPlan {
   /** Operations to apply to existing buckets, by bucket ID. */
   readonly inPlace: Map<number, readonly StoreOp[]>
   /** The contents of new buckets, by bucket ID. */
@@ -53,11 +53,11 @@ interface Copy {
 }
 
 /** Computes the plan for one write or clear. It reads from the database but never writes. */
-export class Planner {
+export class BucketPlanner {
   readonly #partitions: Partitions
   readonly #directory: Directory
   readonly #sizes: BucketSizes
-  readonly #plan: Plan = { inPlace: new Map(), filled: new Map(), set: [], dropped: [] }
+  readonly #plan: BucketPlan = { inPlace: new Map(), filled: new Map(), set: [], dropped: [] }
   /** Operations for the buckets that will be changed in place. */
   readonly #ops = new Map<Bucket, StoreOp[]>()
   /** Full buckets that stay unchanged because new keys go to a following bucket. */
@@ -70,31 +70,31 @@ export class Planner {
     this.#sizes = sizes
   }
 
-  async write(ops: readonly StoreOp[]): Promise<Plan> {
-    const homeless = new Map<number, StoreOp[]>()
+  async write(ops: readonly StoreOp[]): Promise<BucketPlan> {
+    const putsWithoutBucket = new Map<number, StoreOp[]>()
     for (const op of new Map(ops.map(op => [toLatin1(op.key), op])).values()) {
-      const bucket = this.#directory.of(op.key)
+      const bucket = this.#directory.bucketFor(op.key)
       if (bucket !== undefined) addTo(this.#ops, bucket, op)
-      else if (op.type === 'put') addTo(homeless, op.key[0] as number, op)
+      else if (op.type === 'put') addTo(putsWithoutBucket, op.key[0] as number, op)
     }
-    for (const [letter, puts] of homeless)
-      this.#copies.push({ from: Uint8Array.of(letter), bucket: undefined, entries: changed([], puts) })
+    for (const [letter, puts] of putsWithoutBucket)
+      this.#copies.push({ from: Uint8Array.of(letter), bucket: undefined, entries: applyOps([], puts) })
     let bytes = 0
     const full = [...this.#ops].filter(([bucket, own]) => {
-      const { room, deletions } = after(bucket, own)
+      const { room, deletions } = chargeBudget(bucket, own)
       const more = own.reduce((sum, op) => sum + bytesOf(op) + OP_BYTES, OP_BYTES)
       if (room < 0 || deletions < 0 || bytes + more > this.#sizes.intentBytes) return true
       bytes += more
       return false
     })
     await Promise.all(
-      full.map(async ([bucket, own]) => (await this.#appended(bucket, own)) || this.#copy(bucket)),
+      full.map(async ([bucket, own]) => (await this.#tryAppend(bucket, own)) || this.#copy(bucket)),
     )
     return this.#finish()
   }
 
   /** Plans one step of clearing a range. `isWhole` is false if more steps are needed. */
-  async clear(range: KeyRange): Promise<Plan & { readonly isWhole: boolean }> {
+  async clear(range: KeyRange): Promise<BucketPlan & { readonly isWhole: boolean }> {
     const buckets = [...this.#directory.within(range)]
     const isWhole = buckets.length <= CLEARED_MAX
     await Promise.all(buckets.slice(0, CLEARED_MAX).map(bucket => this.#clear(bucket, range)))
@@ -102,12 +102,12 @@ export class Planner {
   }
 
   async #clear(bucket: Bucket, { gte, lt }: KeyRange): Promise<void> {
-    const end = this.#directory.behind(bucket)?.from
+    const end = this.#directory.nextBucket(bucket)?.from
     const hasBefore = Buffer.compare(bucket.from, gte) < 0
-    const hasBehind = end === undefined ? lt[0] === bucket.from[0] : Buffer.compare(lt, end) < 0
+    const hasAfter = end === undefined ? lt[0] === bucket.from[0] : Buffer.compare(lt, end) < 0
     const page = this.#partitions.page.bind(this.#partitions, bucket.id)
-    if ((hasBefore || hasBehind) && (await page({ gte, lt, values: false }, 1)).length === 0) return
-    const rest = await Promise.all([hasBefore ? page({ lt: gte }) : [], hasBehind ? page({ gte: lt }) : []])
+    if ((hasBefore || hasAfter) && (await page({ gte, lt, values: false }, 1)).length === 0) return
+    const rest = await Promise.all([hasBefore ? page({ lt: gte }) : [], hasAfter ? page({ gte: lt }) : []])
     this.#copies.push({ from: bucket.from, bucket, entries: rest.flat() })
   }
 
@@ -115,9 +115,9 @@ export class Planner {
    * If all new keys sort after a full bucket's rows, starts a new bucket instead of copying. Journal entries are
    * therefore written only once.
    */
-  async #appended(bucket: Bucket, ops: readonly StoreOp[]): Promise<boolean> {
-    if (ops.some(op => op.type === 'del') || after(bucket, ops).room >= 0) return false
-    const entries = changed([], ops)
+  async #tryAppend(bucket: Bucket, ops: readonly StoreOp[]): Promise<boolean> {
+    if (ops.some(op => op.type === 'del') || chargeBudget(bucket, ops).room >= 0) return false
+    const entries = applyOps([], ops)
     const [from] = entries[0] as Entry
     const [last] = await this.#partitions.page(bucket.id, { reverse: true, values: false }, 1)
     if (last === undefined || Buffer.compare(last[0], from) >= 0) return false
@@ -133,41 +133,41 @@ export class Planner {
     this.#copies.push({
       from: bucket.from,
       bucket,
-      entries: changed(await this.#partitions.page(bucket.id, {}), ops),
+      entries: applyOps(await this.#partitions.page(bucket.id, {}), ops),
     })
   }
 
-  async #finish(): Promise<Plan> {
+  async #finish(): Promise<BucketPlan> {
     const plan = this.#plan
     // Merge a nearly empty bucket with its successor.
     const taken = new Set([...this.#copies.map(({ bucket }) => bucket), ...this.#sealed])
     const joined = this.#copies.flatMap(copy => {
-      const isLittle =
+      const isSmall =
         copy.bucket !== undefined &&
         copy.entries.length > 0 &&
         weightOf(copy.entries) < this.#sizes.weight / 8
-      const next = isLittle ? this.#directory.behind(copy) : undefined
+      const next = isSmall ? this.#directory.nextBucket(copy) : undefined
       return next === undefined || taken.has(next) ? [] : [next]
     })
     await Promise.all(joined.map(bucket => this.#copy(bucket)))
     const ids = this.#directory.freeIds()
-    for (const run of this.#runs()) this.#cut(run, ids)
+    for (const run of this.#adjacentGroups()) this.#splitIntoBuckets(run, ids)
     for (const { bucket } of this.#copies) if (bucket !== undefined) plan.dropped.push(bucket)
     // A sealed bucket's row count is unknown, so make its first deletion trigger a copy.
     for (const bucket of this.#sealed) plan.set.push({ ...bucket, deletions: 0 })
     for (const [bucket, ops] of this.#ops) {
       plan.inPlace.set(bucket.id, ops)
-      plan.set.push(after(bucket, ops))
+      plan.set.push(chargeBudget(bucket, ops))
     }
     return plan
   }
 
   /** Groups the copies that cover adjacent key ranges. */
-  #runs(): Copy[][] {
+  #adjacentGroups(): Copy[][] {
     const runs: Copy[][] = []
-    for (const copy of this.#copies.toSorted(inOrder)) {
+    for (const copy of this.#copies.toSorted(compareStartKeys)) {
       const last = runs.at(-1)?.at(-1)
-      if (last !== undefined && copy.bucket !== undefined && this.#directory.behind(last) === copy.bucket)
+      if (last !== undefined && copy.bucket !== undefined && this.#directory.nextBucket(last) === copy.bucket)
         runs.at(-1)?.push(copy)
       else runs.push([copy])
     }
@@ -175,32 +175,33 @@ export class Planner {
   }
 
   /** Splits the entries into new buckets of roughly equal weight. */
-  #cut(run: readonly Copy[], ids: Iterator<number, never>): void {
+  #splitIntoBuckets(run: readonly Copy[], ids: Iterator<number, never>): void {
     const { weight, deletions } = this.#sizes
     const entries = run.flatMap(copy => copy.entries)
     const total = weightOf(entries)
     const each = total / Math.ceil(total / weight)
-    const isLast = this.#directory.behind(run.at(-1) as Copy) === undefined
+    const isLast = this.#directory.nextBucket(run.at(-1) as Copy) === undefined
     for (let start = 0, end = 0; start < entries.length; start = end) {
       for (let sum = 0; end < entries.length && sum < each; end++) sum += weightOf([entries[end] as Entry])
       const id = ids.next().value
       this.#plan.filled.set(id, entries.slice(start, end))
       // Vary the budgets, so that buckets with equal traffic are not all copied by the same write.
       const spread = (id * 0.618) % 1
-      const lasting = Math.floor(deletions * (1 - spread / 3))
+      const deletionBudget = Math.floor(deletions * (1 - spread / 3))
       this.#plan.set.push({
         id,
         from: new Uint8Array(start === 0 ? (run[0] as Copy).from : (entries[start] as Entry)[0]),
         room: Math.floor(weight * (2 + spread)),
         // Exhaust the budget before the bucket can become empty, so that it gets dropped. The last bucket of a key
         // prefix may stay empty, because it receives new keys.
-        deletions: isLast && end === entries.length ? lasting : Math.min(lasting, end - start - 1),
+        deletions:
+          isLast && end === entries.length ? deletionBudget : Math.min(deletionBudget, end - start - 1),
       })
     }
   }
 }
 
-function after(bucket: Bucket, ops: readonly StoreOp[]): Bucket {
+function chargeBudget(bucket: Bucket, ops: readonly StoreOp[]): Bucket {
   let { room, deletions } = bucket
   for (const op of ops) {
     if (op.type === 'del') deletions--
@@ -210,7 +211,7 @@ function after(bucket: Bucket, ops: readonly StoreOp[]): Bucket {
 }
 
 /** Applies the operations to the entries and returns the result sorted by key. */
-function changed(entries: readonly Entry[], ops: readonly StoreOp[]): Entry[] {
+function applyOps(entries: readonly Entry[], ops: readonly StoreOp[]): Entry[] {
   const byKey = new Map(entries.map(entry => [toLatin1(entry[0]), entry]))
   for (const op of ops) {
     if (op.type === 'put') byKey.set(toLatin1(op.key), [op.key, op.value])

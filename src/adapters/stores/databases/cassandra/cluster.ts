@@ -8,7 +8,7 @@
 import type { Client, ClientOptions, QueryOptions } from 'cassandra-driver'
 import { CarillonError } from '../../../../errors.ts'
 import { Deque } from '../../../../lib/deque.ts'
-import { installCommand, SilentServer, StartRefusal } from '../database-server.ts'
+import { DatabaseConfigError, DatabaseTimeoutError, installCommand } from '../database-server.ts'
 import type { CassandraUrl } from './url.ts'
 
 type Driver = typeof import('cassandra-driver')
@@ -19,31 +19,31 @@ export interface Statement {
 }
 
 /** Shorter than a lease, but longer than Cassandra's own 2 s write timeout, which gives a more specific error. */
-const SILENT_MS = 4500
+const RESPONSE_TIMEOUT_MS = 4500
 /** Assumed minimum throughput. It extends the timeout, so that large writes can finish on a slow link. */
 const BYTES_PER_MS = 500
 /** Timeout for schema changes, which wait for all servers. */
 const SETUP_MS = 20_000
 /** Delay before the driver also sends a statement to another server. */
-const SLOW_MS = 700
+const SPECULATIVE_DELAY_MS = 700
 const RECONNECT_MS = 500
 /** Maximum concurrent data statements. A higher limit would delay lease statements on the server. */
-const UNDER_WAY_MAX = 48
+const IN_FLIGHT_MAX = 48
 const PROTOCOL = 4
 const BAD_CREDENTIALS = 0x100
 /** Error codes from this value up indicate an invalid statement, a missing permission or a missing table. */
-const FIRST_REFUSAL = 0x2000
+const FIRST_REQUEST_ERROR_CODE = 0x2000
 
 export class Cluster {
   readonly name: string
   /** The number of times that a server has gone down. */
-  losses = 0
+  hostDownCount = 0
   readonly #driver: Driver
   readonly #client: Client
   readonly #options: QueryOptions
   readonly #waiting = new Deque<{ resolve(): void; reject(error: unknown): void }>()
-  #underWay = 0
-  #isServing = false
+  #inFlight = 0
+  #hasWritten = false
   #isClosed = false
 
   private constructor(driver: Driver, url: CassandraUrl, options: ClientOptions) {
@@ -51,7 +51,7 @@ export class Cluster {
     this.name = url.name
     this.#driver = driver
     this.#client = new driver.Client(options)
-    this.#client.on('hostDown', () => this.losses++)
+    this.#client.on('hostDown', () => this.hostDownCount++)
     this.#options = {
       isIdempotent: true,
       consistency: url.isLocal ? consistencies.localQuorum : consistencies.quorum,
@@ -67,7 +67,7 @@ export class Cluster {
     const driver = await cassandraDriver()
     const cluster = new Cluster(driver, url, optionsOf(driver, url, datacenter))
     try {
-      await cluster.#carryOut(() => cluster.#client.connect())
+      await cluster.#execute(() => cluster.#client.connect())
     } catch (error) {
       await cluster.close()
       throw error
@@ -80,8 +80,8 @@ export class Cluster {
   }
 
   /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
-  serves(): void {
-    this.#isServing = true
+  noteWriteSucceeded(): void {
+    this.#hasWritten = true
   }
 
   /**
@@ -110,19 +110,19 @@ export class Cluster {
     let bytes = 0
     for (const { params } of statements)
       for (const each of params) if (each instanceof Uint8Array) bytes += each.length
-    const readTimeout = SILENT_MS + Math.round(bytes / BYTES_PER_MS)
+    const readTimeout = RESPONSE_TIMEOUT_MS + Math.round(bytes / BYTES_PER_MS)
     const options: QueryOptions = { ...this.#options, prepare: true, logged: false, readTimeout }
     if (stamp !== undefined) options.timestamp = this.#driver.types.Long.fromString(String(stamp))
     const batch = statements.map(({ query, params }) => ({ query, params: params.map(parameterOf) }))
-    await this.#carryOut(() => this.#client.batch(batch, options))
+    await this.#execute(() => this.#client.batch(batch, options))
   }
 
   /**
    * Runs `work` within the concurrency limit. A failure also rejects all queued work, which would otherwise hit the
    * same timeout.
    */
-  async limited<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#underWay < UNDER_WAY_MAX) this.#underWay++
+  async withConcurrencyLimit<T>(work: () => Promise<T>): Promise<T> {
+    if (this.#inFlight < IN_FLIGHT_MAX) this.#inFlight++
     else await new Promise<void>((resolve, reject) => this.#waiting.push({ resolve, reject }))
     try {
       return await work()
@@ -131,7 +131,7 @@ export class Cluster {
       throw error
     } finally {
       const next = this.#waiting.shift()
-      if (next === undefined) this.#underWay--
+      if (next === undefined) this.#inFlight--
       else next.resolve()
     }
   }
@@ -146,18 +146,18 @@ export class Cluster {
    * Queries every server in the datacenter and returns the rows by server address. Servers that fail or deny the query
    * are omitted. Rejects only if no server responds.
    */
-  async askEach<Row>(datacenter: string, query: string): Promise<Map<string, Row[]>> {
-    const answers = new Map<string, Row[]>()
+  async queryEachHost<Row>(datacenter: string, query: string): Promise<Map<string, Row[]>> {
+    const responses = new Map<string, Row[]>()
     const consistency = this.#driver.types.consistencies.one
     const hosts = this.#client.hosts.values().filter(host => host.datacenter === datacenter)
     const ends = await Promise.allSettled(
       hosts.map(async host => {
-        answers.set(host.address, await this.#allRows<Row>(query, [], { host, consistency }))
+        responses.set(host.address, await this.#allRows<Row>(query, [], { host, consistency }))
       }),
     )
     const errors = ends.flatMap(end => (end.status === 'rejected' ? [end.reason] : []))
-    if (answers.size === 0 && !errors.some(error => error instanceof StartRefusal)) throw errors[0]
-    return answers
+    if (responses.size === 0 && !errors.some(error => error instanceof DatabaseConfigError)) throw errors[0]
+    return responses
   }
 
   /** Safe to call twice. */
@@ -170,14 +170,14 @@ export class Cluster {
   async #allRows<Row>(query: string, params: unknown[], options: QueryOptions): Promise<Row[]> {
     const all: Row[] = []
     for (let next = options; ; ) {
-      const { rows, pageState } = await this.#carryOut(() => this.#client.execute(query, params, next))
+      const { rows, pageState } = await this.#execute(() => this.#client.execute(query, params, next))
       for (const row of rows ?? []) all.push(row as Row)
       if (!pageState) return all
       next = { ...options, pageState }
     }
   }
 
-  async #carryOut<T>(work: () => Promise<T>): Promise<T> {
+  async #execute<T>(work: () => Promise<T>): Promise<T> {
     if (this.#isClosed) throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
     try {
       return await work()
@@ -201,17 +201,19 @@ export class Cluster {
     const { message, code } = error as Error & { readonly code?: unknown }
     const isNone = failure instanceof errors.NoHostAvailableError && error === failure
     const text = `Storage error at ${this.name}: ${isNone ? 'no Cassandra node is responding' : message}`
-    if (error instanceof errors.OperationTimedOutError) return new SilentServer('STORE_UNREACHABLE', text)
+    if (error instanceof errors.OperationTimedOutError)
+      return new DatabaseTimeoutError('STORE_UNREACHABLE', text)
     // A table that another node has just created may not have reached every server yet.
-    if (this.#isServing || /table (?:\S+\.)?carillon_\w+ does not exist/i.test(message))
+    if (this.#hasWritten || /table (?:\S+\.)?carillon_\w+ does not exist/i.test(message))
       return new CarillonError('STORE_UNREACHABLE', text)
-    if (typeof code === 'number' && code >= FIRST_REFUSAL) return new StartRefusal('STORE_FAILED', text)
+    if (typeof code === 'number' && code >= FIRST_REQUEST_ERROR_CODE)
+      return new DatabaseConfigError('STORE_FAILED', text)
     // A server that temporarily cannot read its roles also fails authentication, but with a different message.
     const isPassword =
       (error instanceof errors.AuthenticationError || code === BAD_CREDENTIALS) &&
       !/unable to perform|consistency/i.test(message)
     const isCertificate = typeof code === 'string' && /CERT|SIGNATURE|^ERR_(?:OSSL|SSL)/.test(code)
-    return new (isPassword || isCertificate ? StartRefusal : CarillonError)('STORE_UNREACHABLE', text)
+    return new (isPassword || isCertificate ? DatabaseConfigError : CarillonError)('STORE_UNREACHABLE', text)
   }
 }
 
@@ -226,7 +228,7 @@ function optionsOf(
     error instanceof errors.OperationTimedOutError
       ? retry.rethrowResult()
       : retry.retryResult(undefined as never, false)
-  const isAsking = datacenter === undefined
+  const isDiscovery = datacenter === undefined
   return {
     contactPoints: [...url.hosts],
     protocolOptions: { port: url.port, maxVersion: PROTOCOL },
@@ -234,20 +236,27 @@ function optionsOf(
     ...{ applicationName: 'carillon', monitorReporting: { enabled: false } },
     ...(url.credentials && { credentials: url.credentials }),
     ...(url.tls && { sslOptions: url.tls }),
-    ...(!isAsking && { keyspace: url.keyspace }),
+    ...(!isDiscovery && { keyspace: url.keyspace }),
     policies: {
-      loadBalancing: isAsking
+      loadBalancing: isDiscovery
         ? new RoundRobinPolicy()
         : new TokenAwarePolicy(new DCAwareRoundRobinPolicy(datacenter)),
       reconnection: new policies.reconnection.ConstantReconnectionPolicy(RECONNECT_MS),
-      speculativeExecution: new policies.speculativeExecution.ConstantSpeculativeExecutionPolicy(SLOW_MS, 2),
+      speculativeExecution: new policies.speculativeExecution.ConstantSpeculativeExecutionPolicy(
+        SPECULATIVE_DELAY_MS,
+        2,
+      ),
       retry,
     },
-    isMetadataSyncEnabled: !isAsking,
+    isMetadataSyncEnabled: !isDiscovery,
     prepareOnAllHosts: false,
     // Replace a connection after one timeout, because a router may have dropped it silently.
-    socketOptions: { readTimeout: SILENT_MS, connectTimeout: SILENT_MS, defunctReadTimeoutThreshold: 1 },
-    pooling: { warmup: !isAsking, heartBeatInterval: 5000 },
+    socketOptions: {
+      readTimeout: RESPONSE_TIMEOUT_MS,
+      connectTimeout: RESPONSE_TIMEOUT_MS,
+      defunctReadTimeoutThreshold: 1,
+    },
+    pooling: { warmup: !isDiscovery, heartBeatInterval: 5000 },
   }
 }
 

@@ -5,19 +5,19 @@
 
 import { CopyBuffers, plainBytes } from '../../../../lib/bytes.ts'
 import type { CursorOptions, KeyRange, StoreOp } from '../../../../ports/store.ts'
-import type { Connect, Entry, Holding, Outcome, SlotEntries } from '../database-store.ts'
-import type { Statement, Step } from '../recent-writes.ts'
-import type { RecordName, Records, Versioned } from '../records/driver.ts'
+import type { Connect, Entry, Outcome, SlotContext, SlotEntries } from '../database-store.ts'
+import type { SequencedWrite, Statement } from '../recent-writes.ts'
+import type { RecordName, Records, VersionedRecord } from '../records/driver.ts'
 import { RecordSlots } from '../records/slots.ts'
 import type { Cluster } from './cluster.ts'
-import { FencedEntries, type Found, shownValue } from './entries.ts'
+import { FencedEntries, type FencedRead, readMirroredValue } from './entries.ts'
 import { checkSync, type Keyspace, openKeyspace } from './keyspace.ts'
 import { CassandraMessages } from './messages.ts'
 import { CassandraPartitions } from './partitions.ts'
-import { readUrl } from './url.ts'
+import { parseCassandraUrl } from './url.ts'
 
 /** Number of leases read per query. Each lease has its own partition, so that conditional writes do not contend. */
-const LEASES = 4
+const LEASE_PAGE_SIZE = 4
 /** A mark that matches no write. It makes the caller raise the epoch and fence the slot again. */
 const NO_MARK = '?'
 /** Time by which a write is on disk with `commitlog_sync: periodic`, which syncs every 10 s. */
@@ -26,11 +26,11 @@ const RECORD = 'kind = ? and id = ?'
 
 export function cassandraDatabase(url: string): Connect {
   return async () => {
-    const keyspace = await openKeyspace(readUrl(url))
+    const keyspace = await openKeyspace(parseCassandraUrl(url))
     const { cluster } = keyspace
     return {
       slots: new RecordSlots(new CassandraRecords(keyspace), {
-        value: (slot, key) => shownValue(new CassandraPartitions(cluster, slot, false), key),
+        value: (slot, key) => readMirroredValue(new CassandraPartitions(cluster, slot, false), key),
         messages: async box => new CassandraMessages(cluster, box),
       }),
       prepare: async options => checkSync(keyspace, options),
@@ -57,25 +57,29 @@ class CassandraRecords implements Records {
     this.#home = home
   }
 
-  async record({ kind, id }: RecordName): Promise<Versioned | undefined> {
+  async record({ kind, id }: RecordName): Promise<VersionedRecord | undefined> {
     const query = `select version, body from carillon_records where ${RECORD}`
     const [row] = await this.#cluster.rows<RecordRow>({ query, params: [kind, id] }, 'serial')
     return row && versionedOf(row)
   }
 
   /** Reads all leases. Slots are allocated in order, so reading stops at the first incomplete page. */
-  async leases(): Promise<ReadonlyMap<number, Versioned>> {
+  async leases(): Promise<ReadonlyMap<number, VersionedRecord>> {
     const query = "select id, version, body from carillon_records where kind = 'lease' and id in ?"
-    const leases = new Map<number, Versioned>()
-    for (let first = 1; leases.size >= first - 1; first += LEASES) {
-      const ids = Array.from({ length: LEASES }, (_, at) => first + at)
+    const leases = new Map<number, VersionedRecord>()
+    for (let first = 1; leases.size >= first - 1; first += LEASE_PAGE_SIZE) {
+      const ids = Array.from({ length: LEASE_PAGE_SIZE }, (_, at) => first + at)
       for (const row of await this.#cluster.rows<RecordRow>({ query, params: [ids] }))
         leases.set(row.id, versionedOf(row))
     }
     return leases
   }
 
-  swap({ kind, id }: RecordName, before: string | undefined, { version, body }: Versioned): Promise<boolean> {
+  swap(
+    { kind, id }: RecordName,
+    before: string | undefined,
+    { version, body }: VersionedRecord,
+  ): Promise<boolean> {
     const query = `update carillon_records set version = ?, body = ? where ${RECORD} if version = ?`
     return this.#cluster.isApplied({ query, params: [version, body, kind, id, before ?? null] })
   }
@@ -85,7 +89,7 @@ class CassandraRecords implements Records {
   }
 }
 
-function versionedOf({ version, body }: RecordRow): Versioned {
+function versionedOf({ version, body }: RecordRow): VersionedRecord {
   return { version, body: body === null ? new Uint8Array(0) : plainBytes(body) }
 }
 
@@ -94,11 +98,11 @@ type Change = Statement & ({ readonly ops: readonly StoreOp[] } | { readonly ran
 class CassandraEntries implements SlotEntries<Change> {
   base = ''
   readonly syncedMs: number | undefined
-  readonly #holding: Holding
+  readonly #holding: SlotContext
   readonly #entries: FencedEntries
   readonly #copies = new CopyBuffers(64 * 1024)
 
-  private constructor(cluster: Cluster, holding: Holding) {
+  private constructor(cluster: Cluster, holding: SlotContext) {
     const {
       lease,
       options: { isLax },
@@ -108,18 +112,18 @@ class CassandraEntries implements SlotEntries<Change> {
     this.#entries = new FencedEntries(new CassandraPartitions(cluster, lease.slot, isLax))
   }
 
-  static async open(cluster: Cluster, holding: Holding): Promise<CassandraEntries> {
+  static async open(cluster: Cluster, holding: SlotContext): Promise<CassandraEntries> {
     const entries = new CassandraEntries(cluster, holding)
     entries.base = await entries.fence()
-    cluster.serves()
+    cluster.noteWriteSucceeded()
     return entries
   }
 
-  writing(given: readonly StoreOp[]): Change {
+  prepareWrite(given: readonly StoreOp[]): Change {
     let bytes = 0
     const copy = (original: Uint8Array): Uint8Array => {
       bytes += original.length
-      return this.#copies.of(original)
+      return this.#copies.copy(original)
     }
     const ops = given.map(op =>
       op.type === 'put' ? { ...op, key: copy(op.key), value: copy(op.value) } : { ...op, key: copy(op.key) },
@@ -127,13 +131,13 @@ class CassandraEntries implements SlotEntries<Change> {
     return { ops, bytes, sync: this.syncedMs === undefined }
   }
 
-  clearing({ gte, lt }: KeyRange): Change {
+  prepareClear({ gte, lt }: KeyRange): Change {
     const range = { gte: new Uint8Array(gte), lt: new Uint8Array(lt) }
     return { range, bytes: gte.length + lt.length, sync: this.syncedMs === undefined }
   }
 
   /** There is no need to check the previous mark, because a lost write ends the FencedEntries term. */
-  async carryOut({ statement, mark }: Step<Change>): Promise<Outcome | undefined> {
+  async execute({ statement, mark }: SequencedWrite<Change>): Promise<Outcome | undefined> {
     this.#holding.lease.check()
     if ('ops' in statement) return (await this.#entries.write(statement.ops, mark)) ? 'done' : undefined
     const isWhole = await this.#entries.clear(statement.range, mark)
@@ -141,8 +145,8 @@ class CassandraEntries implements SlotEntries<Change> {
     return isWhole ? 'done' : 'more'
   }
 
-  async carryOutAll(steps: readonly Step<Change>[]): Promise<boolean> {
-    for (const step of steps) if ((await this.carryOut(step)) === undefined) return false
+  async executeAll(steps: readonly SequencedWrite<Change>[]): Promise<boolean> {
+    for (const step of steps) if ((await this.execute(step)) === undefined) return false
     return true
   }
 
@@ -172,7 +176,7 @@ class CassandraEntries implements SlotEntries<Change> {
     return this.#entries.settled()
   }
 
-  #read<T>(read: () => Promise<Found<T[]>>): Promise<T[]> {
+  #read<T>(read: () => Promise<FencedRead<T[]>>): Promise<T[]> {
     return this.#holding.read(async () => (await read()) ?? { mark: NO_MARK, found: [] })
   }
 }

@@ -9,7 +9,7 @@
 import type { KeyRange, StoreOp } from '../../../../ports/store.ts'
 import type { Entry } from '../database-store.ts'
 
-export const DIRECTORY = 0
+export const DIRECTORY_PARTITION = 0
 
 export interface Bucket {
   /** The partition number, starting at 1. */
@@ -24,7 +24,7 @@ export interface Bucket {
 const ROOM_STEP = 256
 const DELETIONS_STEP = 64
 /** Number of freed IDs held back from reuse. A dropped partition is slow to read until compaction removes its rows. */
-const RESTING = 256
+const QUARANTINED_IDS = 256
 const FREE = new Uint8Array(0)
 
 export class Directory {
@@ -49,26 +49,26 @@ export class Directory {
         })
       }
     }
-    this.#buckets.sort(inOrder)
+    this.#buckets.sort(compareStartKeys)
   }
 
   /** Returns the bucket that covers the key. If there is none, the key does not exist. */
-  of(key: Uint8Array): Bucket | undefined {
-    const bucket = this.#buckets[this.#after(key) - 1]
+  bucketFor(key: Uint8Array): Bucket | undefined {
+    const bucket = this.#buckets[this.#upperBound(key) - 1]
     return bucket?.from[0] === key[0] ? bucket : undefined
   }
 
   /** Returns the next bucket with the same first key byte. */
-  behind({ from }: Pick<Bucket, 'from'>): Bucket | undefined {
-    const bucket = this.#buckets[this.#after(from)]
+  nextBucket({ from }: Pick<Bucket, 'from'>): Bucket | undefined {
+    const bucket = this.#buckets[this.#upperBound(from)]
     return bucket?.from[0] === from[0] ? bucket : undefined
   }
 
   /** Yields the buckets that overlap the range, in ascending or descending key order. */
   *within({ gte, lt }: KeyRange, reverse = false): Generator<Bucket> {
     if (Buffer.compare(gte, lt) >= 0) return
-    const first = this.#after(gte) - (this.of(gte) === undefined ? 0 : 1)
-    let end = this.#after(lt)
+    const first = this.#upperBound(gte) - (this.bucketFor(gte) === undefined ? 0 : 1)
+    let end = this.#upperBound(lt)
     if (end > 0 && Buffer.compare((this.#buckets[end - 1] as Bucket).from, lt) === 0) end--
     for (let at = first; at < end; at++) yield this.#buckets[reverse ? end - 1 - (at - first) : at] as Bucket
   }
@@ -77,7 +77,7 @@ export class Directory {
   *freeIds(): Generator<number, never> {
     let left = this.#free.size
     for (const id of this.#free) {
-      if (left-- <= RESTING) break
+      if (left-- <= QUARANTINED_IDS) break
       yield id
     }
     for (let id = this.#idMax + 1; ; id++) yield id
@@ -86,7 +86,7 @@ export class Directory {
   /** Returns the writes to partition 0 that persist the corresponding `change` call. */
   rowsOf(set: readonly Bucket[], dropped: readonly Bucket[]): StoreOp[] {
     const changed = set.filter(bucket => {
-      const before = this.of(bucket.from)
+      const before = this.bucketFor(bucket.from)
       return before?.id !== bucket.id || Buffer.compare(rowOf(before), rowOf(bucket)) !== 0
     })
     return [
@@ -97,11 +97,11 @@ export class Directory {
 
   change(set: readonly Bucket[], dropped: readonly Bucket[]): void {
     for (const { id, from } of dropped) {
-      this.#buckets.splice(this.#after(from) - 1, 1)
+      this.#buckets.splice(this.#upperBound(from) - 1, 1)
       this.#free.add(id)
     }
     for (const bucket of set) {
-      const at = this.#after(bucket.from)
+      const at = this.#upperBound(bucket.from)
       if (this.#buckets[at - 1]?.id === bucket.id) this.#buckets[at - 1] = bucket
       else this.#buckets.splice(at, 0, bucket)
       this.#free.delete(bucket.id)
@@ -110,7 +110,7 @@ export class Directory {
   }
 
   /** Returns the index of the first bucket that starts after the key. */
-  #after(key: Uint8Array): number {
+  #upperBound(key: Uint8Array): number {
     let [low, high] = [0, this.#buckets.length]
     while (low < high) {
       const middle = (low + high) >> 1
@@ -121,7 +121,7 @@ export class Directory {
   }
 }
 
-export function inOrder(one: Pick<Bucket, 'from'>, other: Pick<Bucket, 'from'>): number {
+export function compareStartKeys(one: Pick<Bucket, 'from'>, other: Pick<Bucket, 'from'>): number {
   return Buffer.compare(one.from, other.from)
 }
 

@@ -17,30 +17,30 @@
 
 import { META_KEY } from '../../../../engine/store/keys.ts'
 import { CarillonError } from '../../../../errors.ts'
-import { ByteReader, ByteWriter, fromLatin1, readable, toLatin1 } from '../../../../lib/bytes.ts'
+import { ByteReader, ByteWriter, fromLatin1, toLatin1, tryDecode } from '../../../../lib/bytes.ts'
 import type { CursorOptions, KeyRange, StoreOp } from '../../../../ports/store.ts'
 import { MESH_KEY } from '../../../../protocols/membership/persistence.ts'
 import { type Entry, PAGE_BYTES } from '../database-store.ts'
-import { addTo, BUCKET_SIZES, type BucketSizes, type Plan, Planner } from './buckets.ts'
-import { type Bucket, DIRECTORY, Directory } from './directory.ts'
+import { addTo, BUCKET_SIZES, type BucketPlan, BucketPlanner, type BucketSizes } from './buckets.ts'
+import { type Bucket, DIRECTORY_PARTITION, Directory } from './directory.ts'
 import type { Partitions } from './partitions.ts'
 
 /**
  * The partition that holds the next three keys. The intent repeats the mark, because read repair can copy one row to a
  * replica without the other.
  */
-const HEAD = -1
+const HEAD_PARTITION = -1
 const FENCE = fromLatin1('fence')
 const MARK = fromLatin1('mark')
 const INTENT = fromLatin1('intent')
 /** The partition that mirrors the keys that other nodes read, because those nodes do not load this slot's directory. */
-const SHOWN = -2
-const SHOWN_KEYS = [META_KEY, MESH_KEY]
+const MIRROR_PARTITION = -2
+const MIRRORED_KEYS = [META_KEY, MESH_KEY]
 /**
  * The low bits of a timestamp hold the sequence number. Each write uses two numbers: one to drop partitions and one to
  * fill them.
  */
-const NUMBER_BITS = 40n
+const SEQUENCE_BITS = 40n
 const INTENT_VERSION = 1
 
 interface Intent {
@@ -53,7 +53,7 @@ interface Intent {
  * The result of a read, with the mark of the last write. Undefined means that the read is invalid and the holder must
  * call `begin` with a new epoch.
  */
-export type Found<T> = { readonly mark: string; readonly found: T } | undefined
+export type FencedRead<T> = { readonly mark: string; readonly found: T } | undefined
 
 interface Term {
   readonly epoch: string
@@ -83,21 +83,21 @@ export class FencedEntries {
    * later one has already set the fence. Call this only once per epoch, even if it fails.
    */
   begin(epoch: string): Promise<string | undefined> {
-    return this.#alone(async () => {
+    return this.#runExclusive(async () => {
       const partitions = this.#partitions
       const { losses } = partitions
       this.#term = undefined
-      const stamp = BigInt(epoch) << NUMBER_BITS
+      const stamp = BigInt(epoch) << SEQUENCE_BITS
       // If the lease was rolled back, reusing its epoch would reuse timestamps.
-      const [fence] = await valuesOf(partitions, HEAD, [FENCE])
+      const [fence] = await valuesOf(partitions, HEAD_PARTITION, [FENCE])
       if (fence !== undefined && BigInt(toLatin1(fence)) >= BigInt(epoch)) return undefined
-      await partitions.change(HEAD, [{ type: 'put', key: FENCE, value: fromLatin1(epoch) }], stamp)
-      const [found] = await valuesOf(partitions, HEAD, [INTENT])
+      await partitions.change(HEAD_PARTITION, [{ type: 'put', key: FENCE, value: fromLatin1(epoch) }], stamp)
+      const [found] = await valuesOf(partitions, HEAD_PARTITION, [INTENT])
       const intent =
         found === undefined ? { mark: '', parts: new Map() } : decodeIntent(found, partitions.name)
       if (!(await this.#commit(epoch, intent, stamp))) return undefined
-      await this.#carryOut(intent, stamp)
-      const directory = new Directory(await partitions.page(DIRECTORY, {}))
+      await this.#applyIntent(intent, stamp)
+      const directory = new Directory(await partitions.page(DIRECTORY_PARTITION, {}))
       this.#term = { epoch, losses, directory, stamp, isOver: false }
       return intent.mark
     })
@@ -108,25 +108,25 @@ export class FencedEntries {
    * next `begin` returns the mark.
    */
   async write(ops: readonly StoreOp[], mark: string): Promise<boolean> {
-    const shown = SHOWN_KEYS.flatMap(key => ops.findLast(op => Buffer.compare(op.key, key) === 0) ?? [])
-    return (await this.#change(planner => planner.write(ops), shown, mark)) !== undefined
+    const mirrored = MIRRORED_KEYS.flatMap(key => ops.findLast(op => Buffer.compare(op.key, key) === 0) ?? [])
+    return (await this.#change(planner => planner.write(ops), mirrored, mark)) !== undefined
   }
 
   /** Clears part of a range and returns whether it is now empty. Returns undefined if the outcome is unknown. */
   async clear(range: KeyRange, mark: string): Promise<boolean | undefined> {
-    const within = SHOWN_KEYS.filter(
+    const within = MIRRORED_KEYS.filter(
       key => Buffer.compare(range.gte, key) <= 0 && Buffer.compare(key, range.lt) < 0,
     )
-    const shown = within.map(key => ({ type: 'del' as const, key }))
-    return (await this.#change(planner => planner.clear(range), shown, mark))?.isWhole
+    const mirrored = within.map(key => ({ type: 'del' as const, key }))
+    return (await this.#change(planner => planner.clear(range), mirrored, mark))?.isWhole
   }
 
-  getMany(keys: readonly Uint8Array[]): Promise<Found<Array<Uint8Array | undefined>>> {
+  getMany(keys: readonly Uint8Array[]): Promise<FencedRead<Array<Uint8Array | undefined>>> {
     return this.#read(directory => valuesIn(this.#partitions, directory, keys))
   }
 
   /** Reads up to `max` entries, or fewer if they are large. The page is empty only if the range is empty. */
-  page(range: CursorOptions, max: number): Promise<Found<Entry[]>> {
+  page(range: CursorOptions, max: number): Promise<FencedRead<Entry[]>> {
     return this.#read(async directory => {
       let entries: Entry[] = []
       for (const { id } of directory.within(range, range.reverse)) {
@@ -143,9 +143,9 @@ export class FencedEntries {
     while (this.#changing !== undefined) await this.#changing
   }
 
-  async #change<P extends Plan>(
-    make: (planner: Planner) => Promise<P>,
-    shown: readonly StoreOp[],
+  async #change<P extends BucketPlan>(
+    make: (planner: BucketPlanner) => Promise<P>,
+    mirrored: readonly StoreOp[],
     mark: string,
   ): Promise<P | undefined> {
     await this.settled()
@@ -155,7 +155,7 @@ export class FencedEntries {
     term.isOver = true
     term.stamp += 2n
     const { directory, stamp } = term
-    const plan = await make(new Planner(partitions, directory, this.#sizes))
+    const plan = await make(new BucketPlanner(partitions, directory, this.#sizes))
     await Promise.all(
       [...plan.filled].flatMap(([id, entries]) => [
         partitions.drop(id, stamp - 1n),
@@ -165,24 +165,25 @@ export class FencedEntries {
     const parts = new Map(plan.inPlace)
     for (const { id } of plan.dropped) parts.set(id, [])
     const rows = directory.rowsOf(plan.set, plan.dropped)
-    if (rows.length > 0) parts.set(DIRECTORY, rows)
-    if (shown.length > 0) parts.set(SHOWN, shown)
-    if (!this.#holds(term)) return undefined
-    if (!(await this.#commit(term.epoch, { mark, parts }, stamp)) || !this.#holds(term)) return undefined
+    if (rows.length > 0) parts.set(DIRECTORY_PARTITION, rows)
+    if (mirrored.length > 0) parts.set(MIRROR_PARTITION, mirrored)
+    if (!this.#isTermValid(term)) return undefined
+    if (!(await this.#commit(term.epoch, { mark, parts }, stamp)) || !this.#isTermValid(term))
+      return undefined
     term.isOver = false
     // The write is committed, so apply it in the background. If that fails, the next `begin` reapplies it.
-    void this.#alone(async () => {
+    void this.#runExclusive(async () => {
       this.#term = undefined
-      await this.#carryOut({ mark, parts }, stamp)
+      await this.#applyIntent({ mark, parts }, stamp)
       directory.change(plan.set, plan.dropped)
       this.#term = term
     }).catch(() => undefined)
-    if (shown.length > 0) await this.settled()
+    if (mirrored.length > 0) await this.settled()
     return plan
   }
 
   /** Returns false if a server may have lost writes that the cached directory reflects. */
-  #holds(term: Term): boolean {
+  #isTermValid(term: Term): boolean {
     return term.losses === this.#partitions.losses
   }
 
@@ -191,19 +192,19 @@ export class FencedEntries {
       { type: 'put', key: MARK, value: fromLatin1(intent.mark) },
       { type: 'put', key: INTENT, value: encodeIntent(intent) },
     ] as const
-    await this.#partitions.change(HEAD, head, stamp)
+    await this.#partitions.change(HEAD_PARTITION, head, stamp)
     return (await this.#markUnder(epoch)) !== undefined
   }
 
   /** Returns the mark of the last write, or undefined if the fence has another epoch. */
   async #markUnder(epoch: string): Promise<string | undefined> {
-    const [fence, mark] = (await valuesOf(this.#partitions, HEAD, [FENCE, MARK])).map(
+    const [fence, mark] = (await valuesOf(this.#partitions, HEAD_PARTITION, [FENCE, MARK])).map(
       value => value && toLatin1(value),
     )
     return fence === epoch ? (mark ?? '') : undefined
   }
 
-  async #carryOut({ parts }: Intent, stamp: bigint): Promise<void> {
+  async #applyIntent({ parts }: Intent, stamp: bigint): Promise<void> {
     await Promise.all(
       [...parts].map(([id, ops]) =>
         ops.length === 0 ? this.#partitions.drop(id, stamp) : this.#partitions.change(id, ops, stamp),
@@ -212,19 +213,19 @@ export class FencedEntries {
   }
 
   /** Checks the fence after reading, because a newer holder may have dropped buckets and reused their IDs. */
-  async #read<T>(read: (directory: Directory) => Promise<T>): Promise<Found<T>> {
+  async #read<T>(read: (directory: Directory) => Promise<T>): Promise<FencedRead<T>> {
     while (this.#changing !== undefined) await this.#changing
     const term = this.#term
     if (term === undefined) return undefined
     const reading = read(term.directory).then(async found => {
       const mark = await this.#markUnder(term.epoch)
-      return mark === undefined || !this.#holds(term) ? undefined : { mark, found }
+      return mark === undefined || !this.#isTermValid(term) ? undefined : { mark, found }
     })
     this.#reads.add(reading)
     return reading.finally(() => this.#reads.delete(reading))
   }
 
-  #alone<T>(work: () => Promise<T>): Promise<T> {
+  #runExclusive<T>(work: () => Promise<T>): Promise<T> {
     const done = Promise.allSettled([this.#changing, ...this.#reads]).then(work)
     const over = (): void => {
       if (this.#changing === changing) this.#changing = undefined
@@ -236,8 +237,11 @@ export class FencedEntries {
 }
 
 /** Reads a slot's member ID or mesh ID record without holding the slot. */
-export async function shownValue(partitions: Partitions, key: Uint8Array): Promise<Uint8Array | undefined> {
-  return (await valuesOf(partitions, SHOWN, [key]))[0]
+export async function readMirroredValue(
+  partitions: Partitions,
+  key: Uint8Array,
+): Promise<Uint8Array | undefined> {
+  return (await valuesOf(partitions, MIRROR_PARTITION, [key]))[0]
 }
 
 async function valuesOf(
@@ -253,10 +257,10 @@ async function valuesIn(
   directory: Directory,
   keys: readonly Uint8Array[],
 ): Promise<Array<Uint8Array | undefined>> {
-  const asked = new Map<Bucket | undefined, Uint8Array[]>()
-  for (const key of keys) addTo(asked, directory.of(key), key)
+  const keysByBucket = new Map<Bucket | undefined, Uint8Array[]>()
+  for (const key of keys) addTo(keysByBucket, directory.bucketFor(key), key)
   const found = await Promise.all(
-    [...asked].map(([bucket, own]) => (bucket ? partitions.get(bucket.id, own) : [])),
+    [...keysByBucket].map(([bucket, own]) => (bucket ? partitions.get(bucket.id, own) : [])),
   )
   return byKeys(found.flat(), keys)
 }
@@ -275,7 +279,7 @@ function encodeIntent({ mark, parts }: Intent): Uint8Array {
   out.u8(INTENT_VERSION)
   out.ascii(mark)
   for (const [partition, ops] of parts) {
-    out.varuint(partition - SHOWN)
+    out.varuint(partition - MIRROR_PARTITION)
     out.varuint(ops.length)
     for (const op of ops) {
       out.u8(op.type === 'put' ? 1 : 0)
@@ -287,14 +291,14 @@ function encodeIntent({ mark, parts }: Intent): Uint8Array {
 }
 
 function decodeIntent(bytes: Uint8Array, name: string): Intent {
-  const intent = readable(() => {
+  const intent = tryDecode(() => {
     const reader = new ByteReader(bytes)
     if (reader.u8() !== INTENT_VERSION) return undefined
     const mark = reader.ascii()
     const parts = new Map<number, StoreOp[]>()
     while (reader.remaining > 0) {
       const ops: StoreOp[] = []
-      parts.set(reader.varuint() + SHOWN, ops)
+      parts.set(reader.varuint() + MIRROR_PARTITION, ops)
       for (let left = reader.varuint(); left > 0; left--) {
         const isPut = reader.u8() === 1
         const key = reader.lenBytes(bytes.length)

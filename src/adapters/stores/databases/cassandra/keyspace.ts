@@ -7,7 +7,7 @@
  */
 
 import { createHash } from 'node:crypto'
-import { StartRefusal } from '../database-server.ts'
+import { DatabaseConfigError } from '../database-server.ts'
 import type { DatabaseStoreOptions } from '../database-store.ts'
 import { Cluster } from './cluster.ts'
 import type { CassandraUrl } from './url.ts'
@@ -36,19 +36,19 @@ export interface Keyspace {
 }
 
 export async function openKeyspace(url: CassandraUrl): Promise<Keyspace> {
-  const asked = await Cluster.connect(url)
+  const discovery = await Cluster.connect(url)
   let datacenter: string
   try {
-    datacenter = datacenterOf(url, asked.datacenters)
-    await checkReplication(asked, url, datacenter)
-    await makeTables(asked, url.keyspace)
+    datacenter = datacenterOf(url, discovery.datacenters)
+    await checkReplication(discovery, url, datacenter)
+    await createTables(discovery, url.keyspace)
   } finally {
-    await asked.close()
+    await discovery.close()
   }
   const cluster = await Cluster.connect(url, datacenter)
   try {
     // This check needs the second client, which is connected to every server.
-    const syncs = await checkMembers(cluster, datacenter)
+    const syncs = await checkServerSettings(cluster, datacenter)
     await checkQuorum(cluster, url.isLocal ? `datacenter=${datacenter}` : 'consistency=quorum')
     const [local] = await cluster.setUp<{ cluster_name: string }>('select cluster_name from system.local')
     return { cluster, home: `${local?.cluster_name}/${url.keyspace}`, syncs }
@@ -69,7 +69,7 @@ export function checkSync(
     )
   const [lax] = [...syncs].find(([, sync]) => sync === 'periodic') ?? []
   if (lax === undefined) return
-  throw refusal(
+  throw startupError(
     'UNSUPPORTED',
     `${cluster.name} could lose tasks: ${lax} acknowledges writes before syncing its commit log. Change commitlog_sync from periodic to batch or group, or accept the risk with durability: 'interval'`,
   )
@@ -78,7 +78,7 @@ export function checkSync(
 function datacenterOf({ name, datacenter }: CassandraUrl, all: readonly string[]): string {
   if (datacenter === undefined ? all.length === 1 : all.includes(datacenter))
     return datacenter ?? (all[0] as string)
-  throw refusal(
+  throw startupError(
     'INVALID',
     `${name} needs to know the datacenter of this node. Add ${all.map(each => `?datacenter=${each}`).join(' or ')} to the URL`,
   )
@@ -96,23 +96,26 @@ async function checkReplication(
   const quoted = keyspace === keyspace.toLowerCase() ? keyspace : `"${keyspace}"`
   const wanted = `keyspace ${quoted} with replication = {'class': 'NetworkTopologyStrategy', '${datacenter}': 3}`
   if (row === undefined)
-    throw refusal('STORE_FAILED', `${name} does not have this keyspace. Create it with: create ${wanted}`)
+    throw startupError(
+      'STORE_FAILED',
+      `${name} does not have this keyspace. Create it with: create ${wanted}`,
+    )
   if (!row.durable_writes)
-    throw refusal(
+    throw startupError(
       'UNSUPPORTED',
       `${name} could lose tasks: its keyspace bypasses the commit log. Set durable_writes to true`,
     )
   const isSimple = row.replication.class?.endsWith('SimpleStrategy') === true
   if (isSimple ? cluster.datacenters.length > 1 : !(Number(row.replication[datacenter]) > 0))
-    throw refusal(
+    throw startupError(
       'UNSUPPORTED',
       `${name} has no replicas in datacenter ${datacenter}. Add them with: alter ${wanted}`,
     )
 }
 
-async function checkMembers(cluster: Cluster, datacenter: string): Promise<Keyspace['syncs']> {
+async function checkServerSettings(cluster: Cluster, datacenter: string): Promise<Keyspace['syncs']> {
   const syncs = new Map<string, string | null>()
-  const members = await cluster.askEach<{ name: string; value: string | null }>(
+  const members = await cluster.queryEachHost<{ name: string; value: string | null }>(
     datacenter,
     "select name, value from system_views.settings where name in ('commitlog_sync', 'max_mutation_size')",
   )
@@ -121,7 +124,7 @@ async function checkMembers(cluster: Cluster, datacenter: string): Promise<Keysp
       if (name === 'commitlog_sync') syncs.set(address, value)
       const [, count, unit] = /^(\d+)([KM])iB$/.exec(value ?? '') ?? []
       if (name === 'max_mutation_size' && Number(count) * (unit === 'M' ? 1024 : 1) < MUTATION_KIB_MIN)
-        throw refusal(
+        throw startupError(
           'UNSUPPORTED',
           `${cluster.name} needs a max_mutation_size of 12MiB or more, but ${address} has ${value}`,
         )
@@ -129,13 +132,13 @@ async function checkMembers(cluster: Cluster, datacenter: string): Promise<Keysp
   return syncs
 }
 
-async function makeTables(cluster: Cluster, keyspace: string): Promise<void> {
-  const there = await cluster.setUp<{ table_name: string }>(
+async function createTables(cluster: Cluster, keyspace: string): Promise<void> {
+  const existing = await cluster.setUp<{ table_name: string }>(
     'select table_name from system_schema.tables where keyspace_name = ?',
     [keyspace],
   )
   for (const [table, definition] of Object.entries(TABLES)) {
-    if (there.some(({ table_name }) => table_name === table)) continue
+    if (existing.some(({ table_name }) => table_name === table)) continue
     // Use a deterministic table ID. Otherwise, concurrent creation assigns two IDs and the writes to one are lost.
     const id = createHash('sha256')
       .update(`${keyspace}.${table}`)
@@ -147,18 +150,18 @@ async function makeTables(cluster: Cluster, keyspace: string): Promise<void> {
 
 async function checkQuorum(cluster: Cluster, quorum: string): Promise<void> {
   const read = { query: "select version from carillon_records where kind = 'quorum' and id = 1", params: [] }
-  let [kept] = await cluster.rows<{ version: string }>(read)
-  if (kept === undefined) {
+  let [stored] = await cluster.rows<{ version: string }>(read)
+  if (stored === undefined) {
     const query = "insert into carillon_records (kind, id, version) values ('quorum', 1, ?) if not exists"
-    ;[kept] = await cluster.rows<{ version: string }>({ query, params: [quorum] }, 'everywhere')
+    ;[stored] = await cluster.rows<{ version: string }>({ query, params: [quorum] }, 'everywhere')
   }
-  if (kept?.version !== undefined && kept.version !== quorum)
-    throw refusal(
+  if (stored?.version !== undefined && stored.version !== quorum)
+    throw startupError(
       'INVALID',
-      `${cluster.name} was set up with ${kept.version}, but this node uses ${quorum}. Use the same URL parameter on all nodes`,
+      `${cluster.name} was set up with ${stored.version}, but this node uses ${quorum}. Use the same URL parameter on all nodes`,
     )
 }
 
-function refusal(code: 'INVALID' | 'UNSUPPORTED' | 'STORE_FAILED', why: string): StartRefusal {
-  return new StartRefusal(code, `The database ${why}`, { field: 'store' })
+function startupError(code: 'INVALID' | 'UNSUPPORTED' | 'STORE_FAILED', why: string): DatabaseConfigError {
+  return new DatabaseConfigError(code, `The database ${why}`, { field: 'store' })
 }

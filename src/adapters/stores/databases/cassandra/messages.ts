@@ -11,12 +11,12 @@
  * A batch contains the length-prefixed messages of one `send` call.
  */
 
-import { ByteReader, ByteWriter, readable } from '../../../../lib/bytes.ts'
-import type { Message, MessageBox, OutgoingMessage } from '../../../network/database/messages.ts'
+import { ByteReader, ByteWriter, tryDecode } from '../../../../lib/bytes.ts'
+import type { Mailbox, Message, OutgoingMessage } from '../../../network/database/messages.ts'
 import type { Cluster } from './cluster.ts'
 
 const PAGE_ROWS = 64
-const PIECE_BYTES = 256 * 1024
+const CHUNK_BYTES = 256 * 1024
 const FIRST = 1
 const LAST = 2
 /** The poll interval grows from the minimum to the maximum while idle. It trades database load against latency. */
@@ -35,10 +35,10 @@ interface Sender {
   /** The number of the first unread row. */
   next: number
   /** The chunks of a partly received batch. Undefined if no batch is in progress or a chunk was lost. */
-  pieces: Buffer[] | undefined
+  chunks: Buffer[] | undefined
 }
 
-export class CassandraMessages implements MessageBox {
+export class CassandraMessages implements Mailbox {
   readonly #cluster: Cluster
   readonly #box: string
   /** The next row number for each recipient. Numbers from a failed send are not reused. */
@@ -68,9 +68,11 @@ export class CassandraMessages implements MessageBox {
 
   async receive(): Promise<readonly Message[]> {
     while (!this.#isClosed) {
-      const notes = await this.#cluster.rows<Row>({ query: READ, params: [this.#box, ''] })
+      const progressRows = await this.#cluster.rows<Row>({ query: READ, params: [this.#box, ''] })
       // Fetch from all senders before advancing any position, because one of the reads may fail.
-      const unread = await Promise.all(notes.map(({ key, body }) => this.#unread(key, Number(String(body)))))
+      const unread = await Promise.all(
+        progressRows.map(({ key, body }) => this.#fetchUnread(key, Number(String(body)))),
+      )
       const messages = unread.flatMap(take => take?.() ?? [])
       if (messages.length > 0) {
         this.#pollMs = POLL_MS_MIN
@@ -94,12 +96,12 @@ export class CassandraMessages implements MessageBox {
     for (const { bytes } of messages) out.lenBytes(bytes)
     const all = out.view()
     const first = this.#numbers.get(to) ?? 0
-    const end = first + Math.ceil(all.length / PIECE_BYTES)
+    const end = first + Math.ceil(all.length / CHUNK_BYTES)
     this.#numbers.set(to, end)
     for (let number = first; number < end; number++) {
       const flags = (number === first ? FIRST : 0) | (number === end - 1 ? LAST : 0)
-      const at = (number - first) * PIECE_BYTES
-      const body = Buffer.concat([Uint8Array.of(flags), all.subarray(at, at + PIECE_BYTES)])
+      const at = (number - first) * CHUNK_BYTES
+      const body = Buffer.concat([Uint8Array.of(flags), all.subarray(at, at + CHUNK_BYTES)])
       await this.#cluster.write(
         [{ query: PUT, params: [to, pageOf(this.#box, number), keyOf(number), body] }],
         1n,
@@ -112,8 +114,8 @@ export class CassandraMessages implements MessageBox {
   }
 
   /** Fetches a sender's unread rows, if any. The returned function marks them as read and returns their messages. */
-  async #unread(from: string, written: number): Promise<(() => Message[]) | undefined> {
-    const sender = this.#senders.get(from) ?? { next: 0, pieces: undefined }
+  async #fetchUnread(from: string, written: number): Promise<(() => Message[]) | undefined> {
+    const sender = this.#senders.get(from) ?? { next: 0, chunks: undefined }
     const end = Math.min(written, (Math.floor(sender.next / PAGE_ROWS) + 1) * PAGE_ROWS)
     if (end <= sender.next) return undefined
     const params = [this.#box, pageOf(from, sender.next), keyOf(sender.next), keyOf(end)]
@@ -121,7 +123,7 @@ export class CassandraMessages implements MessageBox {
     return () => {
       this.#senders.set(from, sender)
       const messages = rows.flatMap(row => takeRow(sender, row).map(bytes => ({ from, bytes })))
-      if (sender.next !== end) sender.pieces = undefined
+      if (sender.next !== end) sender.chunks = undefined
       sender.next = end
       return messages
     }
@@ -143,15 +145,15 @@ export class CassandraMessages implements MessageBox {
 /** Adds a row to the sender's batch. Returns the batch's messages if the row completes it. */
 function takeRow(sender: Sender, { key, body }: Row): Uint8Array[] {
   const flags = body[0] as number
-  if (flags & FIRST) sender.pieces = []
-  else if (Number(key) !== sender.next) sender.pieces = undefined
+  if (flags & FIRST) sender.chunks = []
+  else if (Number(key) !== sender.next) sender.chunks = undefined
   sender.next = Number(key) + 1
-  sender.pieces?.push(body.subarray(1))
-  if (!(flags & LAST) || sender.pieces === undefined) return []
-  const reader = new ByteReader(Buffer.concat(sender.pieces))
-  sender.pieces = undefined
+  sender.chunks?.push(body.subarray(1))
+  if (!(flags & LAST) || sender.chunks === undefined) return []
+  const reader = new ByteReader(Buffer.concat(sender.chunks))
+  sender.chunks = undefined
   const messages: Uint8Array[] = []
-  readable(() => {
+  tryDecode(() => {
     while (reader.remaining > 0) messages.push(new Uint8Array(reader.lenBytes(reader.remaining)))
   })
   return messages

@@ -34,7 +34,7 @@ export interface Partitions {
 }
 
 /** Maximum value size per row, and the approximate batch size of `fill`. Cassandra's own limit is 16 MB. */
-const PIECE_BYTES = 1024 * 1024
+const CHUNK_BYTES = 1024 * 1024
 /** Maximum keys per query. Cluster guardrails may reject longer lists. */
 const KEYS_MAX = 20
 const ROW = 'slot = ? and bucket = ? and piece = ?'
@@ -69,7 +69,7 @@ export class CassandraPartitions implements Partitions {
   }
 
   get losses(): number {
-    return this.#isLax ? this.#cluster.losses : 0
+    return this.#isLax ? this.#cluster.hostDownCount : 0
   }
 
   change(partition: number, ops: readonly StoreOp[], stamp: bigint): Promise<void> {
@@ -83,16 +83,16 @@ export class CassandraPartitions implements Partitions {
 
   async fill(partition: number, entries: readonly Entry[], stamp: bigint): Promise<void> {
     const writes: Statement[][] = []
-    let bytes = PIECE_BYTES
+    let bytes = CHUNK_BYTES
     for (const [key, whole] of entries) {
-      const pieces = Math.max(1, Math.ceil(whole.length / PIECE_BYTES))
-      for (let piece = 0; piece < pieces; piece++) {
-        if (bytes >= PIECE_BYTES) {
+      const pieces = Math.max(1, Math.ceil(whole.length / CHUNK_BYTES))
+      for (let chunk = 0; chunk < pieces; chunk++) {
+        if (bytes >= CHUNK_BYTES) {
           writes.push([])
           bytes = 0
         }
-        const value = whole.subarray(piece * PIECE_BYTES, (piece + 1) * PIECE_BYTES)
-        writes.at(-1)?.push({ query: PUT, params: [this.#slot, partition, piece, key, value, pieces] })
+        const value = whole.subarray(chunk * CHUNK_BYTES, (chunk + 1) * CHUNK_BYTES)
+        writes.at(-1)?.push({ query: PUT, params: [this.#slot, partition, chunk, key, value, pieces] })
         bytes += key.length + value.length
       }
     }
@@ -132,27 +132,27 @@ export class CassandraPartitions implements Partitions {
   }
 
   async #write(statements: readonly Statement[], stamp: bigint): Promise<void> {
-    await this.#cluster.limited(() => this.#cluster.write(statements, stamp))
+    await this.#cluster.withConcurrencyLimit(() => this.#cluster.write(statements, stamp))
   }
 
   #rows(statement: Statement): Promise<Row[]> {
-    return this.#cluster.limited(() => this.#cluster.rows<Row>(statement))
+    return this.#cluster.withConcurrencyLimit(() => this.#cluster.rows<Row>(statement))
   }
 
   async #entries(partition: number, statement: Statement): Promise<Entry[]> {
     const entries: Entry[] = []
     for (const row of await this.#rows(statement)) {
-      const value = (row.pieces ?? 1) > 1 ? await this.#whole(partition, row) : row.value
+      const value = (row.pieces ?? 1) > 1 ? await this.#readChunkedValue(partition, row) : row.value
       entries.push([plainBytes(row.key), value ? plainBytes(value) : new Uint8Array(0)])
     }
     return entries
   }
 
-  async #whole(partition: number, { key, value, pieces = 1 }: Row): Promise<Buffer> {
+  async #readChunkedValue(partition: number, { key, value, pieces = 1 }: Row): Promise<Buffer> {
     const query = `select key, value from carillon_entries where ${ROW} and key = ?`
     const all = [value as Buffer]
-    for (let piece = 1; piece < pieces; piece++) {
-      const [row] = await this.#rows({ query, params: [this.#slot, partition, piece, key] })
+    for (let chunk = 1; chunk < pieces; chunk++) {
+      const [row] = await this.#rows({ query, params: [this.#slot, partition, chunk, key] })
       // A later holder of the slot has dropped the partition.
       if (!row?.value)
         throw new CarillonError(

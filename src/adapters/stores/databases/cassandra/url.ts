@@ -24,14 +24,14 @@ export interface CassandraUrl {
 }
 
 const PORT = 9042
-const FORM = /^cassandra:\/\/(?:([^:@/?#]*)(?::([^/?#]*))?@)?([^@/?#]+)\/(\w{1,48})(?:\?([^#@]*))?$/i
+const URL_PATTERN = /^cassandra:\/\/(?:([^:@/?#]*)(?::([^/?#]*))?@)?([^@/?#]+)\/(\w{1,48})(?:\?([^#@]*))?$/i
 const HOST = /^(?:[\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?$/i
 const FILES = { sslrootcert: 'ca', sslcert: 'cert', sslkey: 'key' } as const
 const PARAMETERS = ['datacenter', 'consistency', 'sslmode', ...Object.keys(FILES)]
 
 /** Throws INVALID if the URL is malformed. */
-export function readUrl(url: string): CassandraUrl {
-  const [, user, password = '', list = '', keyspace, query] = FORM.exec(url) ?? []
+export function parseCassandraUrl(url: string): CassandraUrl {
+  const [, user, password = '', list = '', keyspace, query] = URL_PATTERN.exec(url) ?? []
   const hosts = list.split(',')
   const ports = hosts.map(host => Number(HOST.exec(host)?.[1] ?? PORT))
   if (

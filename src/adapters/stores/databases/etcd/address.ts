@@ -38,8 +38,8 @@ const FILES = new Map([
 /**
  * Throws INVALID if the URL is malformed. An unparsable URL is never quoted, because any part could be the password.
  */
-export function addressOf(url: string): Address {
-  const [, secure, who, hosts = '', path = '', query] =
+export function parseEtcdUrl(url: string): Address {
+  const [, secure, userInfo, hosts = '', path = '', query] =
     /^etcd(s)?:\/\/(?:([^/?#]*)@)?([^/?#@]*)(\/[^?#@]*)?(?:\?([^#@]*))?$/i.exec(url) ?? []
   const origins = hosts.split(',').map(host => {
     const [, name, port = PORT] = /^([\w.-]+|\[[\d:.a-f]+\])(?::(\d+))?$/i.exec(host) ?? []
@@ -71,7 +71,7 @@ export function addressOf(url: string): Address {
   }
   const tls = (): Tls =>
     Object.fromEntries([...files].map(([parameter, file]) => [FILES.get(parameter), read(parameter, file)]))
-  return { name, origins, prefix, user: who === undefined ? undefined : userOf(who), tls }
+  return { name, origins, prefix, user: userInfo === undefined ? undefined : userOf(userInfo), tls }
 }
 
 function userOf(text: string): Address['user'] {

@@ -12,16 +12,16 @@ import { text } from 'node:stream/consumers'
 import { CarillonError, type ErrorCode } from '../../../../errors.ts'
 import { sleep } from '../../../../lib/try-again.ts'
 import { REAL_TIME } from '../../../system/real-time.ts'
-import { GrowingTimeout, SilentServer, StartRefusal } from '../database-server.ts'
+import { DatabaseConfigError, DatabaseTimeoutError, GrowingTimeout } from '../database-server.ts'
 import type { Address } from './address.ts'
-import { Connection, FRAME_BYTES, NoAnswer, Refusal } from './connection.ts'
+import { Connection, FRAME_BYTES, GrpcError, ResponseTimeout } from './connection.ts'
 import { encode, type Field, Message } from './protobuf.ts'
 
 /**
  * Timeout for one member. A whole call may take twice as long. A shorter timeout would abandon slow members, and a
  * longer one would let a lease expire when the leader dies.
  */
-const ANSWER_MS = 2000
+const RESPONSE_TIMEOUT_MS = 2000
 /** Retry delay during a leader election. */
 const PAUSE_MS = 100
 /** The gRPC status for a missing leader, a leader change or a member that is shutting down. */
@@ -36,8 +36,8 @@ export class Cluster {
   #index = 0
   #connection: Connection | undefined
   #token: Promise<string | undefined> | undefined
-  readonly #timeout = new GrowingTimeout(ANSWER_MS)
-  #isServing = false
+  readonly #timeout = new GrowingTimeout(RESPONSE_TIMEOUT_MS)
+  #hasWritten = false
   #isClosed = false
 
   constructor(address: Address) {
@@ -45,8 +45,8 @@ export class Cluster {
   }
 
   /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
-  serves(): void {
-    this.#isServing = true
+  noteWriteSucceeded(): void {
+    this.#hasWritten = true
   }
 
   /** Calls a gRPC method such as 'KV/Range', with retries and failover. */
@@ -54,17 +54,17 @@ export class Cluster {
     const request = encode(fields, FRAME_BYTES)
     const { name, origins, user } = this.#address
     const from = performance.now()
-    const answerMs = this.#timeout.next(from)
+    const timeoutMs = this.#timeout.next(from)
     for (let failures = 0, mayLogIn = user !== undefined; ; ) {
-      const connection = this.#connected()
+      const connection = this.#ensureConnection()
       const sentAt = performance.now()
-      this.#token ??= this.#logIn(connection, answerMs)
+      this.#token ??= this.#logIn(connection, timeoutMs)
       const token = this.#token
       let isLoggedIn = false
       try {
         const value = await token
         isLoggedIn = true
-        return new Message(await connection.call(method, request, value, answerMs))
+        return new Message(await connection.call(method, request, value, timeoutMs))
       } catch (error) {
         const isStale = mayLogIn && STALE_TOKEN.test((error as Error).message)
         if ((isStale || !isLoggedIn) && this.#token === token) this.#token = undefined
@@ -72,21 +72,23 @@ export class Cluster {
           mayLogIn = false
           continue
         }
-        if (error instanceof Refusal && error.status !== UNAVAILABLE && !WRONG_MEMBER.test(error.message))
+        if (error instanceof GrpcError && error.status !== UNAVAILABLE && !WRONG_MEMBER.test(error.message))
           throw this.#translate(error)
-        const isLate = error instanceof NoAnswer
+        const isTimeout = error instanceof ResponseTimeout
         // After a timeout, stay with the member if it has recently responded to other calls.
-        if (!isLate || connection.heardAt < sentAt + answerMs / 2) this.#leave(connection)
+        if (!isTimeout || connection.lastResponseAt < sentAt + timeoutMs / 2) this.#switchMember(connection)
         // Allow one more attempt than there are members, because the first connection may have died while idle.
-        if (!isLate && !(error instanceof Refusal) && ++failures > origins.length)
+        if (!isTimeout && !(error instanceof GrpcError) && ++failures > origins.length)
           throw this.#translate(error)
         const now = performance.now()
-        if (now - from >= 2 * answerMs) {
-          if (isLate && this.#timeout.next(now) === answerMs) this.#timeout.gaveUp()
-          const why = isLate ? 'the server is not responding' : (error as Error).message
-          throw new SilentServer('STORE_UNREACHABLE', `Storage error at ${name}: ${why}`, { cause: error })
+        if (now - from >= 2 * timeoutMs) {
+          if (isTimeout && this.#timeout.next(now) === timeoutMs) this.#timeout.recordTimeout()
+          const why = isTimeout ? 'the server is not responding' : (error as Error).message
+          throw new DatabaseTimeoutError('STORE_UNREACHABLE', `Storage error at ${name}: ${why}`, {
+            cause: error,
+          })
         }
-        if (error instanceof Refusal) await sleep(REAL_TIME, PAUSE_MS)
+        if (error instanceof GrpcError) await sleep(REAL_TIME, PAUSE_MS)
       }
     }
   }
@@ -96,7 +98,7 @@ export class Cluster {
     const { origins, tls } = this.#address
     const url = `${origins[this.#index]}/metrics`
     return new Promise<string | undefined>((resolve, reject) => {
-      const options = { ...tls(), agent: false, signal: AbortSignal.timeout(ANSWER_MS) }
+      const options = { ...tls(), agent: false, signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS) }
       const get = url.startsWith('https:') ? getHttps : getHttp
       get(url, options, response => resolve(text(response))).on('error', reject)
     }).catch(() => undefined)
@@ -107,11 +109,11 @@ export class Cluster {
     this.#connection?.close()
   }
 
-  #connected(): Connection {
+  #ensureConnection(): Connection {
     const { name, origins, tls } = this.#address
     if (this.#isClosed) throw new CarillonError('STORE_UNREACHABLE', `The connection to ${name} is closed.`)
     if (this.#connection?.isOpen !== true) {
-      if (this.#connection !== undefined) this.#leave(this.#connection)
+      if (this.#connection !== undefined) this.#switchMember(this.#connection)
       try {
         this.#connection = new Connection(origins[this.#index] as string, tls())
       } catch (error) {
@@ -121,7 +123,7 @@ export class Cluster {
     return this.#connection
   }
 
-  #leave(connection: Connection): void {
+  #switchMember(connection: Connection): void {
     connection.close()
     if (connection !== this.#connection) return
     this.#connection = undefined
@@ -140,8 +142,8 @@ export class Cluster {
       FRAME_BYTES,
     )
     try {
-      const answer = new Message(await connection.call('Auth/Authenticate', request, undefined, timeoutMs))
-      return new TextDecoder().decode(answer.bytes(2))
+      const response = new Message(await connection.call('Auth/Authenticate', request, undefined, timeoutMs))
+      return new TextDecoder().decode(response.bytes(2))
     } catch (error) {
       // Credentials are often deployed before authentication is enabled.
       if (/authentication is not enabled/.test((error as Error).message)) return undefined
@@ -150,20 +152,20 @@ export class Cluster {
   }
 
   #translate(cause: unknown): CarillonError {
-    if (cause instanceof CarillonError && !this.#isServing) return cause
+    if (cause instanceof CarillonError && !this.#hasWritten) return cause
     const { name, prefix } = this.#address
     const { message, code = '', reason } = cause as Error & { code?: string; reason?: string }
-    const said = `Storage error at ${name}: ${reason ?? (message || code)}`
+    const summary = `Storage error at ${name}: ${reason ?? (message || code)}`
     if (/database space exceeded/.test(message))
-      return new CarillonError('STORE_FULL', `${said}. ${TO_FREE}`, { cause })
-    const [, errorCode, advice] = SETTINGS.find(([words]) => words.test(`${code} ${message}`)) ?? []
+      return new CarillonError('STORE_FULL', `${summary}. ${FREE_SPACE_HINT}`, { cause })
+    const [, errorCode, advice] = CONFIG_ERRORS.find(([words]) => words.test(`${code} ${message}`)) ?? []
     const hint =
       advice?.replace('PREFIX', prefix) ??
-      (this.#isServing || cause instanceof Refusal ? undefined : this.#hintAtTls(code))
-    const line = hint === undefined ? said : `${said}. ${hint}`
-    return errorCode === undefined || this.#isServing
+      (this.#hasWritten || cause instanceof GrpcError ? undefined : this.#hintAtTls(code))
+    const line = hint === undefined ? summary : `${summary}. ${hint}`
+    return errorCode === undefined || this.#hasWritten
       ? new CarillonError('STORE_UNREACHABLE', line, { cause })
-      : new StartRefusal(errorCode, line, { cause })
+      : new DatabaseConfigError(errorCode, line, { cause })
   }
 
   /** Suggests a TLS fix. On a protocol mismatch or a missing certificate, the server may just close the connection. */
@@ -175,10 +177,10 @@ export class Cluster {
   }
 }
 
-const TO_FREE = 'To make etcd accept writes again, run etcdctl compact, defrag and alarm disarm'
+const FREE_SPACE_HINT = 'To make etcd accept writes again, run etcdctl compact, defrag and alarm disarm'
 
 /** Configuration errors that fail startup, with the remedy for each. */
-const SETTINGS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode, advice: string]> = [
+const CONFIG_ERRORS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode, advice: string]> = [
   [/authentication failed/, 'STORE_UNREACHABLE', 'Check the user and the password'],
   [
     /user name is empty/,

@@ -11,7 +11,7 @@ import { connect as connectTls } from 'node:tls'
 import type { Tls } from './address.ts'
 
 /** The member responded with a gRPC error status. */
-export class Refusal extends Error {
+export class GrpcError extends Error {
   readonly status: number
 
   constructor(status: number, message: string) {
@@ -20,7 +20,7 @@ export class Refusal extends Error {
   }
 }
 
-export class NoAnswer extends Error {}
+export class ResponseTimeout extends Error {}
 
 /** Size of the gRPC message prefix: a compression flag and the length. */
 export const FRAME_BYTES = 5
@@ -36,9 +36,9 @@ export class Connection {
   readonly #socket: Socket
   readonly #session: ClientHttp2Session
   /** The session's error. Individual streams report only that they were cancelled. */
-  #trouble: Error | undefined
+  #sessionError: Error | undefined
   /** When the last response arrived, in monotonic milliseconds. */
-  heardAt = Number.NEGATIVE_INFINITY
+  lastResponseAt = Number.NEGATIVE_INFINITY
 
   constructor(origin: string, tls: Tls) {
     const socket = socketTo(new URL(origin), tls)
@@ -48,7 +48,7 @@ export class Connection {
     this.#session = session
     session.once('connect', () => session.destroyed || session.setLocalWindowSize(WINDOW_BYTES))
     session.on('error', error => {
-      this.#trouble ??= error
+      this.#sessionError ??= error
     })
   }
 
@@ -73,14 +73,14 @@ export class Connection {
       let headers: IncomingHttpHeaders = {}
       let failure: Error | undefined
       const timer = setTimeout(() => {
-        reject(new NoAnswer(`no answer within ${timeoutMs} ms`))
+        reject(new ResponseTimeout(`no answer within ${timeoutMs} ms`))
         stream.close(constants.NGHTTP2_CANCEL)
       }, timeoutMs)
-      const heard = (more: IncomingHttpHeaders): void => {
+      const onHeaders = (more: IncomingHttpHeaders): void => {
         headers = { ...headers, ...more }
-        this.heardAt = performance.now()
+        this.lastResponseAt = performance.now()
       }
-      stream.on('response', heard).on('trailers', heard)
+      stream.on('response', onHeaders).on('trailers', onHeaders)
       stream.on('data', (chunk: Buffer) => {
         chunks.push(chunk)
         timer.refresh()
@@ -90,9 +90,9 @@ export class Connection {
       })
       stream.on('close', () => {
         clearTimeout(timer)
-        const answer = answerOf(headers, chunks) ?? this.#trouble ?? failure
-        if (answer instanceof Uint8Array) resolve(answer)
-        else reject(answer ?? new Error('the connection was closed'))
+        const response = parseResponse(headers, chunks) ?? this.#sessionError ?? failure
+        if (response instanceof Uint8Array) resolve(response)
+        else reject(response ?? new Error('the connection was closed'))
       })
       request.writeUInt32BE(request.length - FRAME_BYTES, 1)
       stream.end(request)
@@ -114,10 +114,13 @@ function socketTo(url: URL, tls: Tls): Socket {
 }
 
 /** Returns the response body or its error, or undefined if the response is incomplete. */
-function answerOf(headers: IncomingHttpHeaders, chunks: readonly Buffer[]): Uint8Array | Error | undefined {
+function parseResponse(
+  headers: IncomingHttpHeaders,
+  chunks: readonly Buffer[],
+): Uint8Array | Error | undefined {
   const { ':status': http = 200, 'grpc-status': status, 'grpc-message': words = '' } = headers
   if (status === undefined) return Number(http) === 200 ? undefined : new Error(`HTTP status ${http}`)
-  if (status !== '0') return new Refusal(Number(status), decoded(String(words)))
+  if (status !== '0') return new GrpcError(Number(status), decoded(String(words)))
   const all = Buffer.concat(chunks)
   const length = all.length - FRAME_BYTES
   if (length < 0 || all[0] !== 0 || all.readUInt32BE(1) !== length) return undefined

@@ -9,8 +9,16 @@
 import { CarillonError } from '../../../../errors.ts'
 import type { CursorOptions, Space } from '../../../../ports/store.ts'
 import { keyAfter } from '../database-store.ts'
-import type { Area, Entry, Limits, Part, RecordDriver, RecordName, Versioned } from '../records/driver.ts'
-import { addressOf } from './address.ts'
+import type {
+  Area,
+  Entry,
+  EntryOp,
+  Limits,
+  RecordDriver,
+  RecordName,
+  VersionedRecord,
+} from '../records/driver.ts'
+import { parseEtcdUrl } from './address.ts'
 import { Cluster } from './cluster.ts'
 import type { Field, Message } from './protobuf.ts'
 
@@ -28,7 +36,7 @@ const LIMITS: Limits = { valueBytes: 128 * 1024, parts: 16 * GROUP, bytes: 1024 
 /** Maximum entries per page. etcd cannot limit a response by size, so this bounds it to 32 MB. */
 const PAGE_MAX = 256
 /** How long free space is cached. A node that is low on space checks it on every call. */
-const SPACE_MS = 2000
+const SPACE_CACHE_MS = 2000
 const UNBOUNDED: Space = { freeBytes: Number.POSITIVE_INFINITY, totalBytes: Number.POSITIVE_INFINITY }
 
 const RANGE = { key: 1, end: 2, limit: 3, revision: 4, order: 5, keysOnly: 8 }
@@ -37,7 +45,7 @@ const TXN = { compare: 1, success: 2 }
 const OPERATION = { range: 1, put: 2, delete: 3, txn: 4 }
 const COMPARE = { target: 2, key: 3, version: 4, value: 7 }
 const TARGET_VALUE = 3
-const ANSWER = { header: 1, entries: 2, more: 3, succeeded: 2, operations: 3 }
+const RESPONSE = { header: 1, entries: 2, more: 3, succeeded: 2, operations: 3 }
 const HEADER_REVISION = 3
 
 const decoder = new TextDecoder()
@@ -47,7 +55,7 @@ const decoder = new TextDecoder()
  * permission.
  */
 export async function connect(url: string): Promise<RecordDriver> {
-  const address = addressOf(url)
+  const address = parseEtcdUrl(url)
   const driver = new EtcdDriver(address.name, address.prefix, new Cluster(address))
   try {
     await driver.leases()
@@ -73,19 +81,19 @@ class EtcdDriver implements RecordDriver {
     this.#cluster = cluster
   }
 
-  async record({ kind, id }: RecordName): Promise<Versioned | undefined> {
+  async record({ kind, id }: RecordName): Promise<VersionedRecord | undefined> {
     return (await this.#records(`${kind}/${id}`)).get(id)
   }
 
-  leases(): Promise<ReadonlyMap<number, Versioned>> {
+  leases(): Promise<ReadonlyMap<number, VersionedRecord>> {
     return this.#records('lease')
   }
 
   async swap(
     { kind, id }: RecordName,
     before: string | undefined,
-    next: Versioned,
-    parts: readonly Part[] = [],
+    next: VersionedRecord,
+    parts: readonly EntryOp[] = [],
   ): Promise<boolean> {
     const at = `${this.#prefix}${kind}/${id}/`
     // In etcd, a missing key has version 0.
@@ -96,18 +104,18 @@ class EtcdDriver implements RecordDriver {
             [COMPARE.target, TARGET_VALUE],
             [COMPARE.value, before],
           ]
-    const answer = await this.#cluster.call('KV/Txn', [
+    const response = await this.#cluster.call('KV/Txn', [
       [TXN.compare, [[COMPARE.key, `${at}version`], ...condition]],
       operation('put', `${at}version`, next.version),
       operation('put', `${at}body`, next.body),
       ...this.#operations(id, parts),
     ])
-    const isSet = answer.number(ANSWER.succeeded) === 1
-    if (isSet) this.#cluster.serves()
+    const isSet = response.number(RESPONSE.succeeded) === 1
+    if (isSet) this.#cluster.noteWriteSucceeded()
     return isSet
   }
 
-  async apply(slot: number, parts: readonly Part[]): Promise<void> {
+  async apply(slot: number, parts: readonly EntryOp[]): Promise<void> {
     // Do not nest transactions here. etcd's quota check sees only top-level puts, and this call writes no head record.
     for (const some of chunks(parts, OPERATIONS_MAX))
       await this.#cluster.call(
@@ -118,7 +126,7 @@ class EtcdDriver implements RecordDriver {
 
   async get(slot: number, area: Area, keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
     // Do not nest transactions, because etcd would treat the read as a write.
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       chunks(keys, OPERATIONS_MAX).map(some =>
         this.#cluster.call(
           'KV/Txn',
@@ -126,7 +134,7 @@ class EtcdDriver implements RecordDriver {
         ),
       ),
     )
-    const replies = answers.flatMap(answer => answer.messages(ANSWER.operations))
+    const replies = responses.flatMap(response => response.messages(RESPONSE.operations))
     if (replies.length !== keys.length) throw this.#incomplete()
     return replies.map(each => entriesOf(each.message(OPERATION.range))[0]?.[1])
   }
@@ -145,17 +153,17 @@ class EtcdDriver implements RecordDriver {
 
   /** Identifies the database by cluster ID, which changes when a snapshot is restored on other members. */
   async home(): Promise<string> {
-    const answer = await this.#cluster.call('KV/Range', [[RANGE.key, this.#prefix]])
-    return `${answer.message(ANSWER.header).number(1)} ${this.#prefix}`
+    const response = await this.#cluster.call('KV/Range', [[RANGE.key, this.#prefix]])
+    return `${response.message(RESPONSE.header).number(1)} ${this.#prefix}`
   }
 
   /** Returns the remaining quota, so that the node rejects new work before etcd blocks writes for all its clients. */
   space(): Promise<Space> {
     const now = performance.now()
-    if (now - this.#spaceAt >= SPACE_MS) {
+    if (now - this.#spaceAt >= SPACE_CACHE_MS) {
       this.#spaceAt = now
       const before = this.#space
-      this.#space = this.#cluster.metrics().then(text => spaceIn(text ?? '') ?? before)
+      this.#space = this.#cluster.metrics().then(text => parseSpace(text ?? '') ?? before)
     }
     return this.#space
   }
@@ -165,9 +173,9 @@ class EtcdDriver implements RecordDriver {
   }
 
   /** Returns records by ID. `folder` selects one record or all records of a kind. */
-  async #records(folder: string): Promise<ReadonlyMap<number, Versioned>> {
+  async #records(folder: string): Promise<ReadonlyMap<number, VersionedRecord>> {
     const entries = await this.#wholeRange(`${this.#prefix}${folder}/`, `${this.#prefix}${folder}0`)
-    const records = new Map<number, Versioned>()
+    const records = new Map<number, VersionedRecord>()
     for (const [i, [key, value]] of entries.entries()) {
       const [id, what] = decoder.decode(key).split('/').slice(-2)
       // The `body` key sorts directly before the `version` key.
@@ -182,23 +190,23 @@ class EtcdDriver implements RecordDriver {
     const entries: Entry[] = []
     for (let revision = 0; ; ) {
       const last = entries.at(-1)?.[0]
-      const answer = await this.#range([
+      const response = await this.#range([
         [RANGE.key, last === undefined ? from : keyAfter(last)],
         [RANGE.end, end],
         [RANGE.revision, revision],
       ])
-      entries.push(...answer.entries)
-      if (!answer.hasMore) return entries
-      revision ||= answer.revision
+      entries.push(...response.entries)
+      if (!response.hasMore) return entries
+      revision ||= response.revision
     }
   }
 
   async #range(request: readonly Field[]): Promise<{ entries: Entry[]; hasMore: boolean; revision: number }> {
-    const answer = await this.#cluster.call('KV/Range', request)
-    const entries = entriesOf(answer)
-    const hasMore = answer.number(ANSWER.more) === 1
+    const response = await this.#cluster.call('KV/Range', request)
+    const entries = entriesOf(response)
+    const hasMore = response.number(RESPONSE.more) === 1
     if (hasMore && entries.length === 0) throw this.#incomplete()
-    return { entries, hasMore, revision: answer.message(ANSWER.header).number(HEADER_REVISION) }
+    return { entries, hasMore, revision: response.message(RESPONSE.header).number(HEADER_REVISION) }
   }
 
   #incomplete(): CarillonError {
@@ -208,13 +216,13 @@ class EtcdDriver implements RecordDriver {
     )
   }
 
-  #operations(slot: number, parts: readonly Part[]): Field[] {
+  #operations(slot: number, parts: readonly EntryOp[]): Field[] {
     const all = parts.map(part => this.#operation(slot, part))
     if (all.length + 2 <= OPERATIONS_MAX) return all
     return chunks(all, GROUP).map(group => [TXN.success, [[OPERATION.txn, group]]])
   }
 
-  #operation(slot: number, part: Part): Field {
+  #operation(slot: number, part: EntryOp): Field {
     const { area } = part
     if (part.type === 'put') return operation('put', this.#key(slot, area, part.key), part.value)
     if (part.type === 'del') return operation('delete', this.#key(slot, area, part.key), '')
@@ -236,7 +244,7 @@ function operation(type: 'put' | 'delete', key: string | Uint8Array, second: str
 }
 
 function entriesOf(range: Message): Entry[] {
-  return range.messages(ANSWER.entries).map(entry => [entry.bytes(1), entry.bytes(5)])
+  return range.messages(RESPONSE.entries).map(entry => [entry.bytes(1), entry.bytes(5)])
 }
 
 function chunks<T>(all: readonly T[], size: number): T[][] {
@@ -246,7 +254,7 @@ function chunks<T>(all: readonly T[], size: number): T[][] {
 /**
  * Computes free space from the metrics. etcd reuses free pages, but rejects all writes once its file reaches the quota.
  */
-function spaceIn(metrics: string): Space | undefined {
+function parseSpace(metrics: string): Space | undefined {
   const [quota = 0, file = 0, used = 0] = [
     'server_quota_backend_bytes',
     'mvcc_db_total_size_in_bytes',

@@ -16,12 +16,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CarillonError } from '../../../../errors.ts'
 import type { CursorOptions } from '../../../../ports/store.ts'
-import type { Area, Entry, Part, RecordDriver, RecordName, Versioned } from '../records/driver.ts'
+import type { Area, Entry, EntryOp, RecordDriver, RecordName, VersionedRecord } from '../records/driver.ts'
 import { bytesOf } from '../records/parts.ts'
-import { type ClientSession, type Connected, Server, type Stored } from './server.ts'
+import { type ClientSession, type MongoHandles, Server, type StoredDocument } from './server.ts'
 
 const MAJORITY = { w: 'majority', j: true } as const
-const PRIMARY_ALONE = { w: 1 } as const
+const PRIMARY_ONLY = { w: 1 } as const
 /** These transaction options override the URL. */
 const TRANSACTION = {
   writeConcern: { w: 'majority', journal: true },
@@ -49,7 +49,7 @@ export async function connect(url: string): Promise<RecordDriver> {
   try {
     await server.run(async ({ db, collection }) => {
       const hello = await db.command({ hello: 1 })
-      if (hello.setName === undefined && hello.msg !== 'isdbgrid') throw standsAlone(server.name)
+      if (hello.setName === undefined && hello.msg !== 'isdbgrid') throw notReplicaSetError(server.name)
       await db.command({ create: collection.collectionName }).catch((error: unknown) => {
         if (codeOf(error) !== NAMESPACE_EXISTS) throw error
       })
@@ -68,7 +68,7 @@ class MongoDriver implements RecordDriver {
   readonly clearsRanges = false
   readonly #server: Server
   /** Idle sessions by client and slot. Each is the session that the slot's head record names. */
-  readonly #sessions = new WeakMap<Connected, Map<number, ClientSession>>()
+  readonly #sessions = new WeakMap<MongoHandles, Map<number, ClientSession>>()
 
   constructor(server: Server) {
     this.#server = server
@@ -78,12 +78,12 @@ class MongoDriver implements RecordDriver {
     return this.#server.name
   }
 
-  async record(name: RecordName): Promise<Versioned | undefined> {
+  async record(name: RecordName): Promise<VersionedRecord | undefined> {
     const found = await this.#server.run(({ collection }) => collection.findOne({ _id: idOf(name) }))
     return found === null ? undefined : recordIn(found)
   }
 
-  async leases(): Promise<ReadonlyMap<number, Versioned>> {
+  async leases(): Promise<ReadonlyMap<number, VersionedRecord>> {
     const found = await this.#server.run(({ collection }) =>
       collection.find({ _id: { $gt: 'lease ', $lt: 'lease!' } }).toArray(),
     )
@@ -93,26 +93,26 @@ class MongoDriver implements RecordDriver {
   async swap(
     name: RecordName,
     before: string | undefined,
-    next: Versioned,
-    parts: readonly Part[] = [],
+    next: VersionedRecord,
+    parts: readonly EntryOp[] = [],
   ): Promise<boolean> {
     const change = { name, before, next, parts }
     const isSet = await this.#server.run(
       connected =>
         name.kind === 'head'
           ? this.#swapHead(connected, change)
-          : setAlone(connected, updateOf(change), next.mayBeLost === true ? PRIMARY_ALONE : MAJORITY),
+          : updateRecord(connected, updateOf(change), next.mayBeLost === true ? PRIMARY_ONLY : MAJORITY),
       parts.reduce((sum, part) => sum + bytesOf(part) + PART_BYTES, 0),
     )
-    if (isSet) this.#server.serves()
+    if (isSet) this.#server.noteWriteSucceeded()
     return isSet
   }
 
-  async apply(slot: number, parts: readonly Part[]): Promise<void> {
+  async apply(slot: number, parts: readonly EntryOp[]): Promise<void> {
     await this.#server.run(
       async connected => {
         for (const command of commandsOf(connected, slot, parts, []))
-          await write(connected, { ...command, writeConcern: PRIMARY_ALONE })
+          await write(connected, { ...command, writeConcern: PRIMARY_ONLY })
       },
       parts.reduce((sum, part) => sum + bytesOf(part), 0),
     )
@@ -177,22 +177,22 @@ class MongoDriver implements RecordDriver {
    * Swaps a head record. After a failure, the caller first swaps without entry changes, which records the new session
    * before any transaction uses it.
    */
-  async #swapHead(connected: Connected, change: Change): Promise<boolean> {
+  async #swapHead(connected: MongoHandles, change: Change): Promise<boolean> {
     const slot = change.name.id
     const sessions = this.#sessions.get(connected) ?? new Map<number, ClientSession>()
     this.#sessions.set(connected, sessions)
-    const kept = sessions.get(slot)
+    const cached = sessions.get(slot)
     sessions.delete(slot)
-    const session = kept ?? connected.client.startSession({ causalConsistency: false })
+    const session = cached ?? connected.client.startSession({ causalConsistency: false })
     let isSet = false
     try {
       const update = updateOf(change, { session: session.id })
       // After a reconnect, the head still names a session of the old client.
-      if (change.parts.length > 0 && kept === undefined && change.before !== undefined)
-        await nameSession(connected, change, session)
+      if (change.parts.length > 0 && cached === undefined && change.before !== undefined)
+        await recordSession(connected, change, session)
       isSet = await (change.parts.length === 0
-        ? unlocking(connected, change, setAlone(connected, update))
-        : setWithParts(connected, session, commandsOf(connected, slot, change.parts, [update])))
+        ? withLockBreaker(connected, change, updateRecord(connected, update))
+        : runTransaction(connected, session, commandsOf(connected, slot, change.parts, [update])))
       return isSet
     } finally {
       if (isSet && !sessions.has(slot)) sessions.set(slot, session)
@@ -207,8 +207,8 @@ const NO_BYTES = new Uint8Array(0)
 interface Change {
   readonly name: RecordName
   readonly before: string | undefined
-  readonly next: Versioned
-  readonly parts: readonly Part[]
+  readonly next: VersionedRecord
+  readonly parts: readonly EntryOp[]
 }
 
 type Command = { readonly updates?: readonly object[] } & Record<string, unknown>
@@ -220,40 +220,47 @@ function updateOf({ name, before, next }: Change, more = {}): object {
 }
 
 function commandsOf(
-  { collection }: Connected,
+  { collection }: MongoHandles,
   slot: number,
-  parts: readonly Part[],
+  parts: readonly EntryOp[],
   updates: object[],
 ): Command[] {
-  const gone: string[] = []
+  const deletedIds: string[] = []
   for (const part of parts) {
-    if (part.type === 'del') gone.push(entryId(slot, part.area, part.key))
+    if (part.type === 'del') deletedIds.push(entryId(slot, part.area, part.key))
     else if (part.type === 'put')
       updates.push({ q: { _id: entryId(slot, part.area, part.key) }, u: { value: part.value }, upsert: true })
   }
   const commands: Command[] = []
   if (updates.length > 0) commands.push({ update: collection.collectionName, updates })
-  if (gone.length > 0)
-    commands.push({ delete: collection.collectionName, deletes: [{ q: { _id: { $in: gone } }, limit: 0 }] })
+  if (deletedIds.length > 0)
+    commands.push({
+      delete: collection.collectionName,
+      deletes: [{ q: { _id: { $in: deletedIds } }, limit: 0 }],
+    })
   return commands
 }
 
 /** Runs a write command. Returns false if the record's version does not match. */
-async function write({ db }: Connected, command: Command, session?: ClientSession): Promise<boolean> {
+async function write({ db }: MongoHandles, command: Command, session?: ClientSession): Promise<boolean> {
   const { n, writeErrors, writeConcernError } = await db.command(command, session && { session })
-  const refusal = writeErrors?.[0] ?? writeConcernError
-  if (refusal?.code === DUPLICATE_KEY) return false
-  if (refusal !== undefined) throw Object.assign(new Error(refusal.errmsg), { code: refusal.code })
+  const failure = writeErrors?.[0] ?? writeConcernError
+  if (failure?.code === DUPLICATE_KEY) return false
+  if (failure !== undefined) throw Object.assign(new Error(failure.errmsg), { code: failure.code })
   return command.updates === undefined || n === command.updates.length
 }
 
-function setAlone(connected: Connected, update: object, writeConcern: object = MAJORITY): Promise<boolean> {
+function updateRecord(
+  connected: MongoHandles,
+  update: object,
+  writeConcern: object = MAJORITY,
+): Promise<boolean> {
   return write(connected, { update: connected.collection.collectionName, updates: [update], writeConcern })
 }
 
 /** Leaves the transaction open unless it resolves to true. */
-async function setWithParts(
-  connected: Connected,
+async function runTransaction(
+  connected: MongoHandles,
   session: ClientSession,
   commands: readonly Command[],
 ): Promise<boolean> {
@@ -272,20 +279,20 @@ async function setWithParts(
   return true
 }
 
-async function nameSession(connected: Connected, change: Change, session: ClientSession): Promise<void> {
+async function recordSession(connected: MongoHandles, change: Change, session: ClientSession): Promise<void> {
   const update = {
     q: { _id: idOf(change.name), version: change.before },
     u: { $set: { session: session.id } },
   }
-  await unlocking(connected, change, setAlone(connected, update, PRIMARY_ALONE))
+  await withLockBreaker(connected, change, updateRecord(connected, update, PRIMARY_ONLY))
 }
 
 /**
  * Awaits `set` and kills the previous holder's session if it blocks. A session of another database user cannot be
  * killed and must time out.
  */
-async function unlocking(
-  { client, collection }: Connected,
+async function withLockBreaker(
+  { client, collection }: MongoHandles,
   { name, before }: Change,
   set: Promise<boolean>,
 ): Promise<boolean> {
@@ -306,7 +313,7 @@ function entryId(slot: number, area: Area, key: Uint8Array): string {
   return `${slot} ${area} ${Buffer.from(key.buffer, key.byteOffset, key.length).toString('hex')}`
 }
 
-function recordIn({ version = '', value }: Stored): Versioned {
+function recordIn({ version = '', value }: StoredDocument): VersionedRecord {
   return { version, body: new Uint8Array(value) }
 }
 
@@ -314,7 +321,7 @@ function codeOf(error: unknown): unknown {
   return (error as { readonly code?: unknown }).code
 }
 
-function standsAlone(name: string): CarillonError {
+function notReplicaSetError(name: string): CarillonError {
   return new CarillonError(
     'UNSUPPORTED',
     `The database ${name} is not a replica set, which MongoDB requires for transactions. One member is enough: start mongod with --replSet rs0, and run rs.initiate() once in mongosh.`,

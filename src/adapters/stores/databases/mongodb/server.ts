@@ -8,7 +8,13 @@
 
 import type { ClientSession, Collection, Db, MongoClient, MongoClientOptions } from 'mongodb'
 import { CarillonError, isCarillonError } from '../../../../errors.ts'
-import { databaseName, installCommand, SilenceWatch, SilentServer, StartRefusal } from '../database-server.ts'
+import {
+  DatabaseConfigError,
+  DatabaseTimeoutError,
+  databaseName,
+  installCommand,
+  StallDetector,
+} from '../database-server.ts'
 
 export type { ClientSession }
 
@@ -42,7 +48,7 @@ const CLOSE_MS = 1000
 /** The threshold for a slow command. A probe that takes this long on the pool is repeated on a new connection. */
 const SLOW_MS = 300
 
-export interface Stored {
+export interface StoredDocument {
   readonly _id: string
   readonly value: Uint8Array
   /** Set only on records. */
@@ -51,10 +57,10 @@ export interface Stored {
   readonly session?: unknown
 }
 
-export interface Connected {
+export interface MongoHandles {
   readonly client: MongoClient
   readonly db: Db
-  readonly collection: Collection<Stored>
+  readonly collection: Collection<StoredDocument>
 }
 
 type Driver = typeof import('mongodb')
@@ -64,23 +70,23 @@ export class Server {
   readonly name: string
   readonly #url: string
   readonly #driver: Driver
-  readonly #silence: SilenceWatch<Server>
-  #connected: Promise<Connected> | undefined
-  #isServing = false
+  readonly #stallDetector: StallDetector<Server>
+  #connected: Promise<MongoHandles> | undefined
+  #hasWritten = false
   #isClosed = false
 
   private constructor(url: string, driver: Driver) {
     this.name = databaseName(url)
     this.#url = url
     this.#driver = driver
-    this.#silence = new SilenceWatch<Server>({
+    this.#stallDetector = new StallDetector<Server>({
       name: this.name,
-      ask: async timeoutMs => {
+      probe: async timeoutMs => {
         const isBusy = this.#isBusy()
-        if (!(await endsWithin(timeoutMs, isBusy))) throw new Error(`no answer within ${timeoutMs} ms`)
+        if (!(await resolvesWithin(timeoutMs, isBusy))) throw new Error(`no answer within ${timeoutMs} ms`)
         return new Set((await isBusy) ? [this] : [])
       },
-      gaveUp: () => void this.#disconnect(),
+      onAbandoned: () => void this.#disconnect(),
       // A transaction spans several commands, so it can be slow on a busy machine although no single command is.
       patienceMs: 15_000,
     })
@@ -96,32 +102,32 @@ export class Server {
   }
 
   /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
-  serves(): void {
-    this.#isServing = true
+  noteWriteSucceeded(): void {
+    this.#hasWritten = true
   }
 
   /** Runs `work` with stall detection. `bytes` is the request size. Rejects with INVALID if the URL is malformed. */
-  async run<T>(work: (connected: Connected) => Promise<T>, bytes = 0): Promise<T> {
+  async run<T>(work: (connected: MongoHandles) => Promise<T>, bytes = 0): Promise<T> {
     let isConnected = false
-    const answer = this.#connect().then(connected => {
+    const response = this.#connect().then(connected => {
       isConnected = true
       return work(connected)
     })
     try {
-      return await this.#silence.answered(answer, {
+      return await this.#stallDetector.track(response, {
         connection: () => (isConnected ? this : undefined),
         bytes,
       })
     } catch (error) {
-      throw isCarillonError(error) ? error : serverError(error as Error, this.name, this.#isServing)
+      throw isCarillonError(error) ? error : serverError(error as Error, this.name, this.#hasWritten)
     }
   }
 
   /** Safe to call twice. */
   async close(): Promise<void> {
     this.#isClosed = true
-    this.#silence.stop()
-    await endsWithin(CLOSE_MS, this.#disconnect())
+    this.#stallDetector.stop()
+    await resolvesWithin(CLOSE_MS, this.#disconnect())
   }
 
   /**
@@ -130,15 +136,15 @@ export class Server {
    */
   async #isBusy(): Promise<boolean> {
     const pooled = this.#connect().then(({ client }) => hasSlowCommand(client))
-    if (await endsWithin(SLOW_MS, pooled)) return pooled
-    const anew = this.#newClient().then(({ client }) =>
+    if (await resolvesWithin(SLOW_MS, pooled)) return pooled
+    const viaNewClient = this.#newClient().then(({ client }) =>
       hasSlowCommand(client).finally(() => void client.close().catch(() => undefined)),
     )
     // A late response still proves that the pool is connected.
-    return Promise.race([pooled.then(() => true), anew])
+    return Promise.race([pooled.then(() => true), viaNewClient])
   }
 
-  #connect(): Promise<Connected> {
+  #connect(): Promise<MongoHandles> {
     if (this.#isClosed)
       return Promise.reject(new CarillonError('CLOSED', `The connection to ${this.name} is closed.`))
     if (this.#connected !== undefined) return this.#connected
@@ -151,7 +157,7 @@ export class Server {
     return connected
   }
 
-  async #newClient(): Promise<Connected> {
+  async #newClient(): Promise<MongoHandles> {
     const [, path, query] = /^[^/]+\/\/[^/?]*\/?([^?]*)\??(.*)$/.exec(this.#url) ?? []
     const given = new URLSearchParams(query?.toLowerCase())
     const options: MongoClientOptions = Object.fromEntries(
@@ -183,7 +189,7 @@ export class Server {
       readPreference: 'primary',
       readConcern: new this.#driver.ReadConcern('local'),
     })
-    return { client, db, collection: db.collection<Stored>(COLLECTION) }
+    return { client, db, collection: db.collection<StoredDocument>(COLLECTION) }
   }
 
   async #disconnect(): Promise<void> {
@@ -217,7 +223,7 @@ async function hasSlowCommand(client: MongoClient): Promise<boolean> {
 }
 
 /** Returns whether `work` resolves within `ms`. Rejects if `work` rejects. */
-async function endsWithin(ms: number, work: Promise<unknown>): Promise<boolean> {
+async function resolvesWithin(ms: number, work: Promise<unknown>): Promise<boolean> {
   const { promise, resolve } = Promise.withResolvers<boolean>()
   const timer = setTimeout(resolve, ms, false)
   try {
@@ -229,23 +235,25 @@ async function endsWithin(ms: number, work: Promise<unknown>): Promise<boolean> 
 
 const FULL = /no space left|out of disk space|OutOfDiskSpace|space quota|quota exceeded/i
 /** Configuration errors that fail startup: a wrong password, a missing permission or an invalid name. */
-const PASSWORD = /authentication failed|bad auth|requires authentication/i
-const SETTING =
+const AUTH_ERROR = /authentication failed|bad auth|requires authentication/i
+const CONFIG_ERROR =
   /not authorized|not allowed to do action|invalid (?:database name|namespace)|database names cannot|wire version/i
 
 /**
  * Converts a MongoDB error to a CarillonError (see ../database-server.ts). `hasWritten` is true after the first
  * successful write.
  */
-export function serverError(cause: Error, name: string, isServing: boolean): CarillonError {
+export function serverError(cause: Error, name: string, hasWritten: boolean): CarillonError {
   const { message } = cause
   const text = `Storage error at ${name}: ${message}`
   if (FULL.test(message)) return new CarillonError('STORE_FULL', text, { cause })
-  if (!isServing && PASSWORD.test(message)) return new StartRefusal('STORE_UNREACHABLE', text, { cause })
-  if (!isServing && SETTING.test(message)) return new StartRefusal('STORE_FAILED', text, { cause })
+  if (!hasWritten && AUTH_ERROR.test(message))
+    return new DatabaseConfigError('STORE_UNREACHABLE', text, { cause })
+  if (!hasWritten && CONFIG_ERROR.test(message))
+    return new DatabaseConfigError('STORE_FAILED', text, { cause })
   if (cause.name !== 'MongoServerSelectionError')
     return new CarillonError('STORE_UNREACHABLE', text, { cause })
-  return new SilentServer(
+  return new DatabaseTimeoutError(
     'STORE_UNREACHABLE',
     `Storage error at ${name}: no primary was found (${message})`,
     {

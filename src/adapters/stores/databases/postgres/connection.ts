@@ -4,7 +4,7 @@
  */
 
 /** Timeout for a graceful disconnect. */
-const END_MS = 1000
+const DISCONNECT_TIMEOUT_MS = 1000
 
 /** The lifecycle methods of a `pg` client. */
 interface DriverClient {
@@ -28,16 +28,16 @@ export class Connection<Client extends DriverClient> {
   /** The tail of the operation queue. */
   #last: Promise<unknown> = Promise.resolve()
   /** The operation in progress. */
-  #turn: Turn | undefined
+  #current: Operation | undefined
   /** When the last response arrived, in monotonic milliseconds. */
-  heardAt = Number.NEGATIVE_INFINITY
+  lastResponseAt = Number.NEGATIVE_INFINITY
 
   constructor(parts: ConnectionParts<Client>) {
     this.#parts = parts
   }
 
   get isBusy(): boolean {
-    return this.#turn !== undefined
+    return this.#current !== undefined
   }
 
   /**
@@ -48,12 +48,12 @@ export class Connection<Client extends DriverClient> {
     readonly answer: Promise<T>
     readonly giveUp: () => void
   } {
-    const turn: Turn = { isGivenUp: false, fail: () => undefined }
-    const answer = this.#last.then(() => this.#carryOut(turn, work))
+    const operation: Operation = { isGivenUp: false, fail: () => undefined }
+    const answer = this.#last.then(() => this.#execute(operation, work))
     this.#last = answer.catch(() => undefined)
     const giveUp = (): void => {
-      turn.isGivenUp = true
-      if (this.#turn === turn) this.drop()
+      operation.isGivenUp = true
+      if (this.#current === operation) this.drop()
     }
     return { answer, giveUp }
   }
@@ -62,7 +62,7 @@ export class Connection<Client extends DriverClient> {
   drop(): void {
     const client = this.#client
     if (client === undefined) return
-    this.#turn?.fail(new Error('a connection was dropped silently'))
+    this.#current?.fail(new Error('a connection was dropped silently'))
     this.#forget(client)
     // An idle client sends its Terminate message first, which keeps the server from logging a lost connection.
     client.end().catch(() => undefined)
@@ -72,27 +72,27 @@ export class Connection<Client extends DriverClient> {
   /** Waits for queued operations and then disconnects. */
   async close(): Promise<void> {
     await this.#last
-    const timer = setTimeout(() => this.drop(), END_MS)
+    const timer = setTimeout(() => this.drop(), DISCONNECT_TIMEOUT_MS)
     await this.#client?.end().catch(() => undefined)
     clearTimeout(timer)
   }
 
-  async #carryOut<T>(turn: Turn, work: (client: Client) => Promise<T>): Promise<T> {
-    if (turn.isGivenUp) throw new Error('the query was abandoned while waiting for a connection')
-    this.#turn = turn
+  async #execute<T>(operation: Operation, work: (client: Client) => Promise<T>): Promise<T> {
+    if (operation.isGivenUp) throw new Error('the query was abandoned while waiting for a connection')
+    this.#current = operation
     try {
       const answer = await new Promise<T>((resolve, reject) => {
-        turn.fail = reject
+        operation.fail = reject
         const client = this.#client
         void (client === undefined ? this.#connect().then(work) : work(client)).then(resolve, reject)
       })
-      this.heardAt = performance.now()
+      this.lastResponseAt = performance.now()
       return answer
     } catch (error) {
       this.drop()
       throw error
     } finally {
-      this.#turn = undefined
+      this.#current = undefined
     }
   }
 
@@ -103,7 +103,7 @@ export class Connection<Client extends DriverClient> {
     client.on('error', () => this.#forget(client))
     client.on('end', () => this.#forget(client))
     await client.connect()
-    this.heardAt = performance.now()
+    this.lastResponseAt = performance.now()
     await this.#parts.prepare?.(client)
     return client
   }
@@ -115,7 +115,7 @@ export class Connection<Client extends DriverClient> {
   }
 }
 
-interface Turn {
+interface Operation {
   isGivenUp: boolean
   fail: (error: Error) => void
 }

@@ -16,11 +16,11 @@ import type pg from 'pg'
 import { CarillonError, type ErrorCode } from '../../../../errors.ts'
 import { redact } from '../../../../lib/redact.ts'
 import {
+  DatabaseConfigError,
   databaseName,
   GrowingTimeout,
   installCommand,
-  SilenceWatch,
-  StartRefusal,
+  StallDetector,
 } from '../database-server.ts'
 import { Connection } from './connection.ts'
 
@@ -29,26 +29,26 @@ export type Row = readonly unknown[]
 type Query = (text: string, values: Values) => Promise<Row[]>
 
 /** The control connection is replaced if a probe gets no response within this time. */
-const CONTROL_MS = 1000
+const CONTROL_TIMEOUT_MS = 1000
 /** A generous connection timeout for busy servers. The probe detects a dead server sooner. */
 const CONNECT_MS = 10_000
 const KEEP_ALIVE_MS = 10_000
 /** The base query timeout, which exceeds the duration of any small statement on a healthy server. */
-const ANSWER_MS = 20_000
+const QUERY_TIMEOUT_MS = 20_000
 /** Assumed minimum throughput, which extends the timeout of large statements. */
 const BYTES_PER_MS = 50
 /** Length of the query prefix to compare. pg_stat_activity truncates queries at 1,024 bytes. */
-const TEXT_SHOWN = 900
+const QUERY_PREFIX_LENGTH = 900
 
 /** Lists this role's sessions: the PID, whether a statement is running, its text and its duration in milliseconds. */
-const SESSIONS = `select pid, state = 'active' and wait_event_type is distinct from 'Client', left(query, ${TEXT_SHOWN}),
+const SESSIONS = `select pid, state = 'active' and wait_event_type is distinct from 'Client', left(query, ${QUERY_PREFIX_LENGTH}),
     extract(epoch from clock_timestamp() - query_start) * 1000
   from pg_stat_activity where usename = session_user`
 /** A statement with the same text counts as a different statement if it started this much later. */
-const SAME_MS = 500
+const START_TOLERANCE_MS = 500
 
 /** An in-flight statement. */
-interface Session {
+interface RunningStatement {
   readonly client: pg.Client
   readonly text: string
   readonly since: number
@@ -60,14 +60,14 @@ export class Database {
   readonly #writer: Connection<pg.Client>
   readonly #reader: Connection<pg.Client>
   readonly #control: Connection<pg.Client>
-  readonly #silence: SilenceWatch<Session>
-  readonly #controlTimeout = new GrowingTimeout(CONTROL_MS)
+  readonly #stallDetector: StallDetector<RunningStatement>
+  readonly #controlTimeout = new GrowingTimeout(CONTROL_TIMEOUT_MS)
   readonly #channels = new Map<string, () => void>()
   /** Whether LISTEN notifications are known to arrive. A listener resets this when it misses one. */
   isNotifying = false
   /** Connections with no response since this time may have been dropped. */
   #lostSince = Number.NEGATIVE_INFINITY
-  #isServing = false
+  #hasWritten = false
   #closed: Promise<void> | undefined
 
   private constructor(url: string, { Client }: Pick<typeof pg, 'Client'>) {
@@ -88,24 +88,26 @@ export class Database {
       prepare: client => this.#listenAt(client),
       ended: () => {
         this.isNotifying = false
-        for (const heard of this.#channels.values()) heard()
+        for (const onNotify of this.#channels.values()) onNotify()
       },
     })
-    this.#silence = new SilenceWatch({
+    this.#stallDetector = new StallDetector({
       name: this.name,
-      ask: async (timeoutMs, late) => {
+      probe: async (timeoutMs, late) => {
         try {
-          const askedAt = performance.now()
+          const probedAt = performance.now()
           const rows = await this.#sessions(timeoutMs)
           // A statement that was queued for its connection may have only just started.
-          return new Set(late.filter(each => askedAt - each.since < CONTROL_MS || isWorking(each, rows)))
+          return new Set(
+            late.filter(each => probedAt - each.since < CONTROL_TIMEOUT_MS || isWorking(each, rows)),
+          )
         } catch (error) {
-          if (!isAnswer(error)) throw error
+          if (!isServerError(error)) throw error
           // The server is alive but denied the query, so assume that all statements are still running.
           return new Set(late)
         }
       },
-      gaveUp: since => {
+      onAbandoned: since => {
         this.#lostSince = Math.max(this.#lostSince, since)
       },
     })
@@ -130,16 +132,16 @@ export class Database {
   }
 
   /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
-  serves(): void {
-    this.#isServing = true
+  noteWriteSucceeded(): void {
+    this.#hasWritten = true
   }
 
   /**
    * Calls `onNotify` for each notification, and whenever one may have been missed. Notifications may never arrive
    * through a pooler in transaction mode.
    */
-  async listen(channel: string, heard: () => void): Promise<void> {
-    this.#channels.set(channel, heard)
+  async listen(channel: string, onNotify: () => void): Promise<void> {
+    this.#channels.set(channel, onNotify)
     // If this fails, the next session subscribes when it connects.
     await this.control(`listen "${channel}"`, []).catch(() => undefined)
   }
@@ -150,7 +152,7 @@ export class Database {
 
   /** Runs a statement on the write connection. */
   write(text: string, values: Values): Promise<Row[]> {
-    return this.#carryOut(this.#writer, bytesOf(values), query => query(text, values))
+    return this.#execute(this.#writer, bytesOf(values), query => query(text, values))
   }
 
   /** Runs the statements in one transaction. Rolls back and returns false if any statement returns no rows. */
@@ -158,7 +160,7 @@ export class Database {
     statements: ReadonlyArray<{ readonly text: string; readonly values: Values }>,
   ): Promise<boolean> {
     const bytes = statements.reduce((sum, { values }) => sum + bytesOf(values), 0)
-    return this.#carryOut(this.#writer, bytes, async query => {
+    return this.#execute(this.#writer, bytes, async query => {
       await query('begin', [])
       for (const { text, values } of statements) {
         if ((await query(text, values)).length > 0) continue
@@ -172,7 +174,7 @@ export class Database {
 
   /** Runs a statement on the read connection, concurrently with writes. */
   query(text: string, values: Values): Promise<Row[]> {
-    return this.#carryOut(this.#reader, bytesOf(values), query => query(text, values))
+    return this.#execute(this.#reader, bytesOf(values), query => query(text, values))
   }
 
   /**
@@ -181,7 +183,7 @@ export class Database {
    */
   async control(text: string, values: Values): Promise<Row[]> {
     try {
-      return await this.#carryOut(this.#control, bytesOf(values), query => query(text, values))
+      return await this.#execute(this.#control, bytesOf(values), query => query(text, values))
     } catch (error) {
       // Reconnecting can hit the server's connection limit. Fall back to the read connection, so that the lease
       // survives.
@@ -191,7 +193,7 @@ export class Database {
   }
 
   /** Runs a script of parameterless statements in one transaction. */
-  async define(text: string): Promise<void> {
+  async runScript(text: string): Promise<void> {
     try {
       await this.#writer.use(client => client.query(text)).answer
     } catch (error) {
@@ -202,11 +204,11 @@ export class Database {
   /** Waits for in-flight statements and disconnects. Safe to call twice. */
   close(): Promise<void> {
     const all = [this.#writer, this.#reader, this.#control]
-    this.#closed ??= Promise.all(all.map(each => each.close())).then(() => this.#silence.stop())
+    this.#closed ??= Promise.all(all.map(each => each.close())).then(() => this.#stallDetector.stop())
     return this.#closed
   }
 
-  async #carryOut<T>(
+  async #execute<T>(
     connection: Connection<pg.Client>,
     bytes: number,
     work: (query: Query) => Promise<T>,
@@ -214,9 +216,9 @@ export class Database {
     if (this.#closed !== undefined)
       throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
     // Replace an idle connection that may have been dropped together with another one.
-    if (!connection.isBusy && connection.heardAt < this.#lostSince) connection.drop()
-    let session: Session | undefined
-    const query_timeout = ANSWER_MS + Math.ceil(bytes / BYTES_PER_MS)
+    if (!connection.isBusy && connection.lastResponseAt < this.#lostSince) connection.drop()
+    let session: RunningStatement | undefined
+    const query_timeout = QUERY_TIMEOUT_MS + Math.ceil(bytes / BYTES_PER_MS)
     const { answer, giveUp } = connection.use(client =>
       work(async (text, values) => {
         session = { client, text, since: performance.now() }
@@ -225,7 +227,7 @@ export class Database {
       }),
     )
     try {
-      return await this.#silence.answered(answer, { connection: () => session, bytes })
+      return await this.#stallDetector.track(answer, { connection: () => session, bytes })
     } catch (error) {
       giveUp()
       throw this.#errorOf(error)
@@ -238,37 +240,37 @@ export class Database {
    */
   async #sessions(timeoutMs: number): Promise<readonly Row[]> {
     const control = this.#control
-    const askedAt = performance.now()
-    const patienceMs = this.#controlTimeout.next(askedAt)
+    const probedAt = performance.now()
+    const patienceMs = this.#controlTimeout.next(probedAt)
     const ask = () => control.use(client => client.query<unknown[]>({ text: SESSIONS, rowMode: 'array' }))
-    let asked = ask()
+    let probe = ask()
     let isReplaced = false
-    const { promise: tooLong, reject } = Promise.withResolvers<never>()
+    const { promise: timedOut, reject } = Promise.withResolvers<never>()
     const timers = [
-      afterInput(patienceMs, () => {
-        isReplaced = control.heardAt < askedAt
+      setTimeoutAfterIo(patienceMs, () => {
+        isReplaced = control.lastResponseAt < probedAt
         if (isReplaced) control.drop()
       }),
-      afterInput(patienceMs + timeoutMs - CONTROL_MS, () =>
+      setTimeoutAfterIo(patienceMs + timeoutMs - CONTROL_TIMEOUT_MS, () =>
         reject(new Error(`no answer within ${timeoutMs} ms`)),
       ),
     ]
     try {
-      const { rows } = await Promise.race([asked.answer, tooLong]).catch((error: unknown) => {
-        if (isAnswer(error)) throw error
-        asked.giveUp()
-        asked = ask()
-        return Promise.race([asked.answer, tooLong])
+      const { rows } = await Promise.race([probe.answer, timedOut]).catch((error: unknown) => {
+        if (isServerError(error)) throw error
+        probe.giveUp()
+        probe = ask()
+        return Promise.race([probe.answer, timedOut])
       })
       if (isReplaced) {
         // The server is alive, so the old connection was slow or dropped. Other connections may have been dropped too.
-        this.#controlTimeout.gaveUp()
-        this.#lostSince = Math.max(this.#lostSince, askedAt)
+        this.#controlTimeout.recordTimeout()
+        this.#lostSince = Math.max(this.#lostSince, probedAt)
       }
       return rows
     } finally {
       for (const cancel of timers) cancel()
-      asked.giveUp()
+      probe.giveUp()
     }
   }
 
@@ -281,17 +283,17 @@ export class Database {
     })
     for (const channel of this.#channels.keys())
       await client.query(`listen "${channel}"`).catch((error: unknown) => {
-        if (!isAnswer(error)) throw error
+        if (!isServerError(error)) throw error
       })
   }
 
   #errorOf(error: unknown): CarillonError {
-    return databaseError(error, this.name, this.#isServing)
+    return databaseError(error, this.name, this.#hasWritten)
   }
 }
 
 /** Sets a timeout that first processes responses that arrived while the thread was busy. Returns a cancel function. */
-function afterInput(ms: number, act: () => void): () => void {
+function setTimeoutAfterIo(ms: number, act: () => void): () => void {
   let next: NodeJS.Immediate | undefined
   const timer = setTimeout(() => {
     next = setImmediate(act)
@@ -306,14 +308,16 @@ function afterInput(ms: number, act: () => void): () => void {
  * Returns whether the server is running the statement. Matches by backend PID, or by query text if a pooler hides the
  * PID.
  */
-function isWorking({ client, text, since }: Session, rows: readonly Row[]): boolean {
+function isWorking({ client, text, since }: RunningStatement, rows: readonly Row[]): boolean {
   const { processID } = client as unknown as { readonly processID?: number | null }
   const own = rows.find(([pid]) => pid === processID)
   if (own !== undefined) return own[1] === true
   const ms = performance.now() - since
   return rows.some(
     ([, isActive, query, workedMs]) =>
-      isActive === true && query === text.slice(0, TEXT_SHOWN) && Number(workedMs) > ms - SAME_MS,
+      isActive === true &&
+      query === text.slice(0, QUERY_PREFIX_LENGTH) &&
+      Number(workedMs) > ms - START_TOLERANCE_MS,
   )
 }
 
@@ -351,7 +355,7 @@ const TOO_MANY_CONNECTIONS = '53300'
 const NO_SPACE = /no space left on device|disk quota exceeded/i
 
 /** Configuration errors that fail startup, by SQLSTATE class. */
-const SETTINGS: ReadonlyArray<readonly [prefix: string, code: ErrorCode]> = [
+const CONFIG_ERRORS: ReadonlyArray<readonly [prefix: string, code: ErrorCode]> = [
   ['28', 'STORE_UNREACHABLE'], // authentication failed
   ['3D', 'STORE_FAILED'], // no such database
   ['3F', 'STORE_FAILED'], // no such schema
@@ -359,7 +363,7 @@ const SETTINGS: ReadonlyArray<readonly [prefix: string, code: ErrorCode]> = [
   ['0A', 'STORE_FAILED'], // unsupported feature
 ]
 /** Matches configuration errors by message, because poolers use one code for everything and driver errors have none. */
-const SETTINGS_TEXT =
+const CONFIG_ERROR_TEXT =
   /authentication failed|no such (?:database|user)|(?:tenant|user|database)\b.* (?:not found|does not exist)|^SASL|certificate|support SSL/i
 
 /**
@@ -367,21 +371,21 @@ const SETTINGS_TEXT =
  * adapters/stores/databases/database-server.ts). `hasWritten` is true after the first successful write. The codes are
  * listed at https://www.postgresql.org/docs/current/errcodes-appendix.html.
  */
-export function databaseError(error: unknown, name: string, isServing: boolean): CarillonError {
+export function databaseError(error: unknown, name: string, hasWritten: boolean): CarillonError {
   if (error instanceof CarillonError) return error
   const { code, message } = reasonOf(error)
   const text = `Storage error at ${name}: ${message}`
   const options = { cause: error }
   if (CORRUPT.has(code)) return new CarillonError('STORE_CORRUPT', text, options)
   if (code === DISK_FULL || NO_SPACE.test(message)) return new CarillonError('STORE_FULL', text, options)
-  const setting = isSqlState(code) ? SETTINGS.find(([prefix]) => code.startsWith(prefix)) : undefined
-  if (!isServing && (setting !== undefined || SETTINGS_TEXT.test(message)))
-    return new StartRefusal(setting?.[1] ?? 'STORE_UNREACHABLE', text, options)
+  const setting = isSqlState(code) ? CONFIG_ERRORS.find(([prefix]) => code.startsWith(prefix)) : undefined
+  if (!hasWritten && (setting !== undefined || CONFIG_ERROR_TEXT.test(message)))
+    return new DatabaseConfigError(setting?.[1] ?? 'STORE_UNREACHABLE', text, options)
   return new CarillonError('STORE_UNREACHABLE', text, options)
 }
 
 /** Returns whether the server itself sent the error, which proves that it is alive. */
-function isAnswer(error: unknown): boolean {
+function isServerError(error: unknown): boolean {
   return isSqlState(reasonOf(error).code)
 }
 

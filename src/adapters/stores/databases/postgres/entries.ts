@@ -15,20 +15,20 @@ import type { CursorOptions, KeyRange, StoreOp } from '../../../../ports/store.t
 import {
   type Connect,
   type Entry,
-  type Holding,
   type Outcome,
   PAGE_BYTES,
+  type SlotContext,
   type SlotEntries,
 } from '../database-store.ts'
-import { GatheredReads } from '../gathered-reads.ts'
-import type { Statement, Step } from '../recent-writes.ts'
+import { ReadBatcher } from '../gathered-reads.ts'
+import type { SequencedWrite, Statement } from '../recent-writes.ts'
 import { byteaArray, Database, type Row, type Values } from './database.ts'
 import { prepareSchema } from './schema.ts'
 import { PostgresSlots } from './slots.ts'
 
 /** Maximum values, or keys without values, per batched read. Larger batches would delay other reads. */
-const GATHERED_VALUES_MAX = 2000
-const GATHERED_KEYS_MAX = 20_000
+const BATCH_VALUES_MAX = 2000
+const BATCH_KEYS_MAX = 20_000
 /** Maximum keys deleted per statement. */
 const CLEARED_MAX = 10_000
 
@@ -41,13 +41,13 @@ const SYNC = `case current_setting('synchronous_commit') when 'off' then 'on' el
  * A CTE that returns a row only if the epoch is $2 and the last mark is $3. The new mark is $4 (see
  * adapters/stores/databases/recent-writes.ts).
  */
-const mine = (sync: boolean): string =>
+const fenceCte = (sync: boolean): string =>
   `with mine as materialized (
      select set_config('synchronous_commit', ${sync ? SYNC : `'off'`}, true)
      from carillon.places where place = $1 and epoch = $2
      and (select value from carillon.entries where place = $1 and key = ${MARK_KEY}) = $3 for key share)`
-const next = (sync: boolean): string =>
-  `${mine(sync)},
+const advanceMarkCte = (sync: boolean): string =>
+  `${fenceCte(sync)},
    next as (update carillon.entries set value = $4
      where place = $1 and key = ${MARK_KEY} and exists (select from mine) returning 1)`
 const PUT = `insert into carillon.entries (place, key, value)`
@@ -55,22 +55,22 @@ const REPLACE = 'on conflict (place, key) do update set value = excluded.value'
 
 /** The write statements, by operation and sync mode. Each returns a row only if it was applied. */
 const STATEMENTS = {
-  nothing: both(sync => `${next(sync)} select 1 from next`),
+  nothing: bySyncMode(sync => `${advanceMarkCte(sync)} select 1 from next`),
   // A single put is the most common write, so it updates the mark in the same INSERT.
-  put: both(
-    sync => `${mine(sync)} ${PUT} select $1, key, value
+  put: bySyncMode(
+    sync => `${fenceCte(sync)} ${PUT} select $1, key, value
       from mine, (values (${MARK_KEY}, $4::bytea), ($5, $6)) as given (key, value) ${REPLACE} returning 1`,
   ),
-  all: both(
-    sync => `${next(sync)},
+  all: bySyncMode(
+    sync => `${advanceMarkCte(sync)},
       gone as (delete from carillon.entries
         where place = $1 and key = any($5::bytea[]) and exists (select from next)),
       here as (${PUT} select $1, key, value from unnest($6::bytea[], $7::bytea[]) as given (key, value)
         where exists (select from next) ${REPLACE})
       select 1 from next`,
   ),
-  clear: both(
-    sync => `${next(sync)},
+  clear: bySyncMode(
+    sync => `${advanceMarkCte(sync)},
       gone as (delete from carillon.entries where place = $1 and exists (select from next) and key in
         (select key from carillon.entries where place = $1 and key >= $5 and key < $6 order by key limit ${CLEARED_MAX})
         returning 1)
@@ -79,7 +79,7 @@ const STATEMENTS = {
 }
 
 interface Change extends Statement {
-  readonly does: keyof typeof STATEMENTS
+  readonly kind: keyof typeof STATEMENTS
   /** The statement's parameters, copied from the caller's buffers. */
   readonly values: readonly Uint8Array[]
 }
@@ -89,7 +89,7 @@ interface KeysPage extends KeyRange {
 }
 
 /** Creates the mark's row if it is missing, as in a new slot or after a rollback, and returns the mark. */
-const FIRST = `${PUT} values ($1, ${MARK_KEY}, '') on conflict (place, key) do update set value = entries.value returning null, value`
+const ENSURE_MARK = `${PUT} values ($1, ${MARK_KEY}, '') on conflict (place, key) do update set value = entries.value returning null, value`
 
 export function postgresDatabase(url: string): Connect {
   return async () => {
@@ -97,9 +97,9 @@ export function postgresDatabase(url: string): Connect {
     return {
       slots: new PostgresSlots(database),
       prepare: () => prepareSchema(database),
-      entries: async holding => {
-        const [row] = await database.write(FIRST, [holding.lease.slot])
-        return new PostgresEntries(database, holding, markIn(row))
+      entries: async context => {
+        const [row] = await database.write(ENSURE_MARK, [context.lease.slot])
+        return new PostgresEntries(database, context, markIn(row))
       },
       close: () => database.close(),
     }
@@ -109,47 +109,47 @@ export function postgresDatabase(url: string): Connect {
 class PostgresEntries implements SlotEntries<Change> {
   readonly base: string
   readonly #database: Database
-  readonly #holding: Holding
-  readonly #values = new GatheredReads<readonly Uint8Array[], Array<Uint8Array | undefined>>({
+  readonly #context: SlotContext
+  readonly #values = new ReadBatcher<readonly Uint8Array[], Array<Uint8Array | undefined>>({
     read: lists => this.#valuesOf(lists),
     sizeOf: keys => keys.length,
-    sizeMax: GATHERED_VALUES_MAX,
+    sizeMax: BATCH_VALUES_MAX,
   })
-  readonly #keys = { ascending: this.#gatheredKeys('asc'), descending: this.#gatheredKeys('desc') }
+  readonly #keys = { ascending: this.#createKeyBatcher('asc'), descending: this.#createKeyBatcher('desc') }
 
-  constructor(database: Database, holding: Holding, base: string) {
+  constructor(database: Database, context: SlotContext, base: string) {
     this.#database = database
-    this.#holding = holding
+    this.#context = context
     this.base = base
   }
 
-  writing(ops: readonly StoreOp[], sync: boolean): Change {
+  prepareWrite(ops: readonly StoreOp[], sync: boolean): Change {
     const [only] = ops
     if (only === undefined) return changeOf('nothing', sync, [])
     if (ops.length === 1 && only.type === 'put')
       return changeOf('put', sync, [only.key.slice(), only.value.slice()])
     const last = new Map(ops.map(op => [toLatin1(op.key), op]))
     const puts = [...last.values()].filter(op => op.type === 'put')
-    const gone = [...last.values()].filter(op => op.type === 'del')
-    const values = [gone.map(({ key }) => key), puts.map(({ key }) => key), puts.map(({ value }) => value)]
+    const deletes = [...last.values()].filter(op => op.type === 'del')
+    const values = [deletes.map(({ key }) => key), puts.map(({ key }) => key), puts.map(({ value }) => value)]
     return changeOf('all', sync, values.map(byteaArray))
   }
 
-  clearing({ gte, lt }: KeyRange): Change {
+  prepareClear({ gte, lt }: KeyRange): Change {
     return changeOf('clear', false, [gte.slice(), lt.slice()])
   }
 
-  async carryOut(step: Step<Change>): Promise<Outcome | undefined> {
+  async execute(step: SequencedWrite<Change>): Promise<Outcome | undefined> {
     const { text, values } = this.#textOf(step)
     const [row] = await this.#database.write(text, values)
     if (row === undefined) return undefined
-    this.#database.serves()
+    this.#database.noteWriteSucceeded()
     return Number(row[0]) < CLEARED_MAX ? 'done' : 'more'
   }
 
-  carryOutAll(steps: readonly Step<Change>[]): Promise<boolean> {
+  executeAll(steps: readonly SequencedWrite<Change>[]): Promise<boolean> {
     return this.#database.writeAll([
-      { text: FIRST, values: [this.#holding.lease.slot] },
+      { text: ENSURE_MARK, values: [this.#context.lease.slot] },
       ...steps.map((step, i) => this.#textOf({ ...step, sync: i === steps.length - 1 })),
     ])
   }
@@ -157,20 +157,20 @@ class PostgresEntries implements SlotEntries<Change> {
   async mark(): Promise<string> {
     const [row] = await this.#database.query(
       `select null, value from carillon.entries where place = $1 and key = ${MARK_KEY}`,
-      [this.#holding.lease.slot],
+      [this.#context.lease.slot],
     )
     return markIn(row)
   }
 
   values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
-    return this.#values.ask(keys)
+    return this.#values.load(keys)
   }
 
   async page({ gte, lt, reverse, values }: Required<CursorOptions>, max: number): Promise<Entry[]> {
     const keys = reverse ? this.#keys.descending : this.#keys.ascending
     const rows = await (values
       ? this.#read(pageStatement(reverse), [gte, lt, max])
-      : keys.ask({ gte, lt, max }))
+      : keys.load({ gte, lt, max }))
     return rows.map(([key, value]) => [
       plainBytes(key as Buffer),
       values ? plainBytes(value as Buffer) : new Uint8Array(0),
@@ -189,11 +189,11 @@ class PostgresEntries implements SlotEntries<Change> {
     return lists.map(keys => values.splice(0, keys.length))
   }
 
-  #gatheredKeys(order: 'asc' | 'desc'): GatheredReads<KeysPage, Row[]> {
-    return new GatheredReads({
+  #createKeyBatcher(order: 'asc' | 'desc'): ReadBatcher<KeysPage, Row[]> {
+    return new ReadBatcher({
       read: pages => this.#keysOf(pages, order),
       sizeOf: ({ max }) => max,
-      sizeMax: GATHERED_KEYS_MAX,
+      sizeMax: BATCH_KEYS_MAX,
     })
   }
 
@@ -217,24 +217,24 @@ class PostgresEntries implements SlotEntries<Change> {
 
   /** Runs a query whose first row contains the mark of the last write, and returns the other rows. */
   #read(text: string, values: Values): Promise<readonly Row[]> {
-    const { lease, read } = this.#holding
+    const { lease, read } = this.#context
     return read(async () => {
       const [first, ...found] = await this.#database.query(text, [lease.slot, ...values])
       return { mark: markIn(first), found }
     })
   }
 
-  #textOf({ statement, before, mark, sync }: Step<Change>): { text: string; values: Values } {
-    const { slot, epoch } = this.#holding.lease
+  #textOf({ statement, before, mark, sync }: SequencedWrite<Change>): { text: string; values: Values } {
+    const { slot, epoch } = this.#context.lease
     return {
-      text: STATEMENTS[statement.does][`${sync}`],
+      text: STATEMENTS[statement.kind][`${sync}`],
       values: [slot, epoch, Buffer.from(before), Buffer.from(mark), ...statement.values],
     }
   }
 }
 
-function changeOf(does: Change['does'], sync: boolean, values: readonly Uint8Array[]): Change {
-  return { does, sync, values, bytes: values.reduce((sum, { length }) => sum + length, 0) }
+function changeOf(does: Change['kind'], sync: boolean, values: readonly Uint8Array[]): Change {
+  return { kind: does, sync, values, bytes: values.reduce((sum, { length }) => sum + length, 0) }
 }
 
 /** Returns the row's mark, which is empty before the slot's first write. */
@@ -242,7 +242,7 @@ function markIn(row: Row | undefined): string {
   return row?.[1] == null ? '' : String(row[1])
 }
 
-function both(text: (sync: boolean) => string): { readonly true: string; readonly false: string } {
+function bySyncMode(text: (sync: boolean) => string): { readonly true: string; readonly false: string } {
   return { true: text(true), false: text(false) }
 }
 

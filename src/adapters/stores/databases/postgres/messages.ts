@@ -4,28 +4,28 @@
  */
 
 import { plainBytes } from '../../../../lib/bytes.ts'
-import type { Message, MessageBox, OutgoingMessage } from '../../../network/database/messages.ts'
-import { MessageWait } from '../message-wait.ts'
+import type { Mailbox, Message, OutgoingMessage } from '../../../network/database/messages.ts'
+import { PollBackoff } from '../message-wait.ts'
 import { byteaArray, type Database, type Row } from './database.ts'
 
 const CHANNEL = 'carillon_'
 /** Maximum messages per read. */
 const READ_MAX = 200
 /** The fallback poll interval while notifications work. */
-const LISTENING_MS = 5000
+const FALLBACK_POLL_MS = 5000
 /** A node sends itself test notifications until one arrives. The interval doubles from the minimum to the maximum. */
-const PROOF_MS_MIN = 100
-const PROOF_MS_MAX = 60_000
+const PROBE_MS_MIN = 100
+const PROBE_MS_MAX = 60_000
 
-export class PostgresMessages implements MessageBox {
+export class PostgresMessages implements Mailbox {
   readonly #database: Database
   readonly #box: string
   /** IDs of delivered messages, which the next read deletes. */
-  #read: string[] = []
-  readonly #poll = new MessageWait()
+  #deliveredIds: string[] = []
+  readonly #poll = new PollBackoff()
   #listening: Promise<void> | undefined
-  #proofMs = PROOF_MS_MIN
-  #proofAt = Number.NEGATIVE_INFINITY
+  #probeMs = PROBE_MS_MIN
+  #probedAt = Number.NEGATIVE_INFINITY
   /** Whether there may be unread messages. */
   #isNotified = true
   #isClosed = false
@@ -58,11 +58,11 @@ export class PostgresMessages implements MessageBox {
       const wasNotifying = database.isNotifying
       if (!this.#isNotified) await this.#wait()
       if (this.#isClosed) break
-      const isUntold = !this.#isNotified
+      const isPoll = !this.#isNotified
       const rows = await this.#next()
       if (rows.length === 0) continue
-      this.#poll.shorten()
-      if (wasNotifying && isUntold && !this.#isNotified) database.isNotifying = false
+      this.#poll.reset()
+      if (wasNotifying && isPoll && !this.#isNotified) database.isNotifying = false
       return rows.map(([, from, body]) => ({ from: String(from), bytes: plainBytes(body as Buffer) }))
     }
     return []
@@ -97,9 +97,9 @@ export class PostgresMessages implements MessageBox {
         `with gone as (delete from carillon.messages where receiver = $1 and id = any($2::bigint[]))
          select m.id::text, sender, body from carillon.messages m
          where receiver = $1 and m.id <> all($2::bigint[]) order by m.id limit ${READ_MAX}`,
-        [this.#box, this.#read],
+        [this.#box, this.#deliveredIds],
       )
-      this.#read = rows.map(([id]) => String(id))
+      this.#deliveredIds = rows.map(([id]) => String(id))
       this.#isNotified ||= rows.length === READ_MAX
       return rows
     } catch (error) {
@@ -111,16 +111,16 @@ export class PostgresMessages implements MessageBox {
   /** Waits for a notification or the next poll. */
   #wait(): Promise<void> {
     const { isNotifying } = this.#database
-    if (isNotifying) this.#proofMs = PROOF_MS_MIN
-    else this.#prove()
-    return this.#poll.wait(isNotifying ? LISTENING_MS : undefined)
+    if (isNotifying) this.#probeMs = PROBE_MS_MIN
+    else this.#sendTestNotification()
+    return this.#poll.wait(isNotifying ? FALLBACK_POLL_MS : undefined)
   }
 
-  #prove(): void {
+  #sendTestNotification(): void {
     const now = performance.now()
-    if (now - this.#proofAt < this.#proofMs) return
-    this.#proofAt = now
-    this.#proofMs = Math.min(PROOF_MS_MAX, 2 * this.#proofMs)
+    if (now - this.#probedAt < this.#probeMs) return
+    this.#probedAt = now
+    this.#probeMs = Math.min(PROBE_MS_MAX, 2 * this.#probeMs)
     this.#database.query('select pg_notify($1, $2)', [CHANNEL + this.#box, '']).catch(() => undefined)
   }
 }

@@ -50,7 +50,7 @@ const STEPS: readonly string[] = [
 ]
 
 /** An arbitrary advisory lock ID that serializes migrations when nodes start concurrently. */
-const LOCK = 7_235_416_902
+const MIGRATION_LOCK_ID = 7_235_416_902
 
 /** Rejects with STORE_FORMAT if the schema is from a newer release, or STORE_FAILED if the role lacks permission. */
 export async function prepareSchema(database: Database): Promise<void> {
@@ -63,7 +63,7 @@ export async function prepareSchema(database: Database): Promise<void> {
     )
   try {
     // Statements sent in one query run in one transaction.
-    await database.define(`select pg_advisory_xact_lock(${LOCK}); ${MIGRATION}`)
+    await database.runScript(`select pg_advisory_xact_lock(${MIGRATION_LOCK_ID}); ${MIGRATION}`)
   } catch (error) {
     const cause = (error as Error).cause as { code?: string } | undefined
     if (cause?.code !== '42501') throw error
@@ -76,8 +76,8 @@ export async function prepareSchema(database: Database): Promise<void> {
 }
 
 async function versionOf(database: Database): Promise<number> {
-  const [[isThere] = []] = await database.query(`select to_regclass('carillon.version') is not null`, [])
-  if (isThere !== true) return 0
+  const [[exists] = []] = await database.query(`select to_regclass('carillon.version') is not null`, [])
+  if (exists !== true) return 0
   const [[version] = []] = await database.query('select version from carillon.version', [])
   return Number(version)
 }

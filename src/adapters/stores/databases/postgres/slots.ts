@@ -7,36 +7,36 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { META_KEY } from '../../../../engine/store/keys.ts'
-import { storeIn } from '../../../../engine/store/meta.ts'
+import { readStoreIds } from '../../../../engine/store/meta.ts'
 import { plainBytes } from '../../../../lib/bytes.ts'
 import { MESH_KEY } from '../../../../protocols/membership/persistence.ts'
-import type { MessageBox } from '../../../network/database/messages.ts'
-import type { Holder } from '../../../system/process-identity.ts'
+import type { Mailbox } from '../../../network/database/messages.ts'
+import type { SlotHolder } from '../../../system/process-identity.ts'
 import {
   type DatabaseSlots,
   type HeldSlot,
-  isOfCopy,
+  isMarkedAsCopy,
   type KnownSlot,
-  keptAtHome,
   LEASE_MS,
   type Renewal,
-  type Taker,
+  type SlotClaim,
+  withDatabaseIdentity,
 } from '../slots.ts'
 import type { Database, Row } from './database.ts'
 import { PostgresMessages } from './messages.ts'
 
 const LEASE = `interval '${LEASE_MS} ms'`
 const UNTIL = `clock_timestamp() + ${LEASE}`
-const IS_OVER = `greatest(held_until, pg_postmaster_start_time() + ${LEASE}) < clock_timestamp()`
+const IS_EXPIRED = `greatest(held_until, pg_postmaster_start_time() + ${LEASE}) < clock_timestamp()`
 const SILENT_MS = `extract(epoch from clock_timestamp() - held_until) * 1000 + ${LEASE_MS}`
-const HELD = `place, epoch, token, holder, held_until::text, ${SILENT_MS}, addresses, ${IS_OVER}`
+const HELD_SLOT_COLUMNS = `place, epoch, token, holder, held_until::text, ${SILENT_MS}, addresses, ${IS_EXPIRED}`
 /** The columns of a KnownSlot. $1 is the key of the metadata record, which contains the member ID. */
-const KNOWN = `${HELD}, (select value from carillon.entries e where e.place = p.place and key = $1)`
+const KNOWN_SLOT_COLUMNS = `${HELD_SLOT_COLUMNS}, (select value from carillon.entries e where e.place = p.place and key = $1)`
 /**
  * A suspended node or a commit that waits for a standby can hold a row lock for a long time. Time out, because other
  * slots share the connection.
  */
-const IMPATIENT = `set_config('lock_timeout', '500ms', true)`
+const SHORT_LOCK_TIMEOUT = `set_config('lock_timeout', '500ms', true)`
 
 export class PostgresSlots implements DatabaseSlots {
   readonly #database: Database
@@ -51,20 +51,21 @@ export class PostgresSlots implements DatabaseSlots {
 
   async held(count: number): Promise<HeldSlot[]> {
     const rows = await this.#database.control(
-      `select ${HELD} from carillon.places where place <= $1 and token is not null order by place`,
+      `select ${HELD_SLOT_COLUMNS} from carillon.places where place <= $1 and token is not null order by place`,
       [count],
     )
-    return rows.map(heldIn)
+    return rows.map(toHeldSlot)
   }
 
   async all(): Promise<KnownSlot[]> {
-    const rows = await this.#database.control(`select ${KNOWN} from carillon.places p order by place`, [
-      META_KEY,
-    ])
-    return rows.map(knownIn)
+    const rows = await this.#database.control(
+      `select ${KNOWN_SLOT_COLUMNS} from carillon.places p order by place`,
+      [META_KEY],
+    )
+    return rows.map(toKnownSlot)
   }
 
-  async take(slot: number, { token, holder, dead, asMesh }: Taker): Promise<string | undefined> {
+  async take(slot: number, { token, holder, dead, asMesh }: SlotClaim): Promise<string | undefined> {
     // Insert separately. An upsert handles only one unique index, so concurrent inserts could fail on the other index.
     if (holder.isStandIn !== true)
       await this.#database.write(
@@ -74,8 +75,8 @@ export class PostgresSlots implements DatabaseSlots {
     const [row] = await this.#database.write(
       `update carillon.places
        set epoch = epoch + 1, token = $2, holder = $3, held_until = ${UNTIL}, addresses = ${asMesh ? `'[]'` : 'null'}
-       ${holder.isStandIn === true ? `from ${IMPATIENT}` : ''}
-       where place = $1 and (token is null or epoch = $4 or ${IS_OVER}) returning epoch`,
+       ${holder.isStandIn === true ? `from ${SHORT_LOCK_TIMEOUT}` : ''}
+       where place = $1 and (token is null or epoch = $4 or ${IS_EXPIRED}) returning epoch`,
       [slot, token, JSON.stringify(holder), dead],
     )
     return row && String(row[0])
@@ -85,14 +86,14 @@ export class PostgresSlots implements DatabaseSlots {
     // Renewals are not synced, because every holder gets a full lease period after a server restart.
     const rows = await this.#database.control(
       `with renewed as (update carillon.places set held_until = ${UNTIL}
-         from ${IMPATIENT} locks, set_config('synchronous_commit', 'off', true) syncs
+         from ${SHORT_LOCK_TIMEOUT} locks, set_config('synchronous_commit', 'off', true) syncs
          where place = $2 and token = $3 returning 1)
-       select ${KNOWN}, (select value from carillon.entries where place = $2 and key = ''::bytea)
+       select ${KNOWN_SLOT_COLUMNS}, (select value from carillon.entries where place = $2 and key = ''::bytea)
        from carillon.places p where exists (select from renewed) ${withSlots ? '' : 'and place = $2'} order by place`,
       [META_KEY, slot, token],
     )
     if (rows.length === 0) return undefined
-    return { mark: String(rows[0]?.at(-1) ?? ''), slots: withSlots ? rows.map(knownIn) : undefined }
+    return { mark: String(rows[0]?.at(-1) ?? ''), slots: withSlots ? rows.map(toKnownSlot) : undefined }
   }
 
   async raiseEpoch(slot: number, token: string): Promise<string | undefined> {
@@ -111,7 +112,7 @@ export class PostgresSlots implements DatabaseSlots {
     )
   }
 
-  async askFor({ slot, epoch, holder }: HeldSlot): Promise<void> {
+  async requestHandover({ slot, epoch, holder }: HeldSlot): Promise<void> {
     await this.#database.write('update carillon.places set holder = $3 where place = $1 and epoch = $2', [
       slot,
       epoch,
@@ -126,18 +127,18 @@ export class PostgresSlots implements DatabaseSlots {
     )
   }
 
-  async isFounded(slots: 'all' | 'held'): Promise<boolean> {
+  async isBootstrapped(slots: 'all' | 'held'): Promise<boolean> {
     // The lateral join looks up one key per slot instead of scanning the entries.
     const [row] = await this.#database.query(
       `select 1 from carillon.places p, lateral (
          select 1 from carillon.entries where place = p.place and key = $1 limit 1) found
-       ${slots === 'held' ? `where token is not null and not (${IS_OVER})` : ''} limit 1`,
+       ${slots === 'held' ? `where token is not null and not (${IS_EXPIRED})` : ''} limit 1`,
       [MESH_KEY],
     )
     return row !== undefined
   }
 
-  async awaitMesh(): Promise<void> {
+  async announceWaiting(): Promise<void> {
     await this.#database.query(
       `insert into carillon.mesh (awaited_until) values (${UNTIL})
        on conflict (is_one) do update set awaited_until = excluded.awaited_until`,
@@ -145,7 +146,7 @@ export class PostgresSlots implements DatabaseSlots {
     )
   }
 
-  async isMeshAwaited(): Promise<boolean> {
+  async hasWaitingNodes(): Promise<boolean> {
     const [row] = await this.#database.query(
       'select 1 from carillon.mesh where awaited_until > clock_timestamp()',
       [],
@@ -154,24 +155,24 @@ export class PostgresSlots implements DatabaseSlots {
   }
 
   async access(): Promise<string | undefined> {
-    const kept = await this.#access()
-    if (kept === undefined) return undefined
-    const here = keptAtHome(kept, await homeOf(this.#database))
-    if (here === undefined) return kept
+    const stored = await this.#access()
+    if (stored === undefined) return undefined
+    const updated = withDatabaseIdentity(stored, await databaseIdentity(this.#database))
+    if (updated === undefined) return stored
     // Wait for the leases that were copied from the original database to expire.
-    if (isOfCopy(here)) await sleep(LEASE_MS)
+    if (isMarkedAsCopy(updated)) await sleep(LEASE_MS)
     await this.#database.query('update carillon.mesh set access = $1::jsonb where access::text = $2', [
-      here,
-      kept,
+      updated,
+      stored,
     ])
     return this.#access()
   }
 
   async isCopy(): Promise<boolean> {
-    const kept = await this.access()
-    if (kept !== undefined) return isOfCopy(kept)
+    const stored = await this.access()
+    if (stored !== undefined) return isMarkedAsCopy(stored)
     // No secret is stored if the nodes have a configured one, so record only the database's identity.
-    await this.keepAccess(JSON.stringify({ home: await homeOf(this.#database) }))
+    await this.saveAccess(JSON.stringify({ home: await databaseIdentity(this.#database) }))
     return false
   }
 
@@ -183,7 +184,7 @@ export class PostgresSlots implements DatabaseSlots {
     return row && String(row[0])
   }
 
-  async keepAccess(access: string): Promise<void> {
+  async saveAccess(access: string): Promise<void> {
     await this.#database.query(
       `insert into carillon.mesh (access) values ($1::jsonb)
        on conflict (is_one) do update set access = excluded.access
@@ -192,29 +193,29 @@ export class PostgresSlots implements DatabaseSlots {
     )
   }
 
-  async messages(token: string): Promise<MessageBox> {
+  async messages(token: string): Promise<Mailbox> {
     return new PostgresMessages(this.#database, token)
   }
 }
 
-function knownIn(row: Row): KnownSlot {
+function toKnownSlot(row: Row): KnownSlot {
   const [slot, epoch, token, holder] = row
   const meta = row[8] as Buffer | null
   return {
     slot: Number(slot),
     epoch: String(epoch),
-    ...(meta === null ? { store: undefined } : storeIn(plainBytes(meta))),
-    held: token === null ? undefined : heldIn(row),
-    isAwaited: token === null && (holder as Holder | null)?.isAskedFor === true,
+    ...(meta === null ? { store: undefined } : readStoreIds(plainBytes(meta))),
+    held: token === null ? undefined : toHeldSlot(row),
+    isAwaited: token === null && (holder as SlotHolder | null)?.isAskedFor === true,
   }
 }
 
-function heldIn([slot, epoch, token, holder, until, silentMs, addresses, isOver]: Row): HeldSlot {
+function toHeldSlot([slot, epoch, token, holder, until, silentMs, addresses, isOver]: Row): HeldSlot {
   return {
     slot: Number(slot),
     epoch: String(epoch),
     token: String(token),
-    holder: holder as Holder,
+    holder: holder as SlotHolder,
     until: String(until),
     silentMs: Number(silentMs),
     isOver: isOver === true,
@@ -232,7 +233,7 @@ const OIDS = `(select oid::text from pg_database where datname = current_databas
   || '/' || 'carillon.places'::regclass::oid`
 
 /** Returns an identity that changes when a dump is restored, but not when the server is upgraded. */
-async function homeOf(database: Database): Promise<string> {
+async function databaseIdentity(database: Database): Promise<string> {
   const [[oids] = []] = await database.query(`select ${OIDS}`, [])
   return String(oids)
 }

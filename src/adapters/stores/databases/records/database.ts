@@ -2,7 +2,7 @@
 
 import type { Connect } from '../database-store.ts'
 import type { RecordDriver } from './driver.ts'
-import { RecordEntries, wholeValue } from './entries.ts'
+import { inlineValue, RecordEntries } from './entries.ts'
 import { RecordMessages } from './messages.ts'
 import { RecordSlots } from './slots.ts'
 
@@ -14,7 +14,7 @@ export function recordDatabase(connect: () => Promise<RecordDriver>): Connect {
       slots: new RecordSlots(driver, {
         value: async (slot, key) => {
           const [stored] = await driver.get(slot, 'data', [key])
-          return stored && (wholeValue(stored) ?? stored)
+          return stored && (inlineValue(stored) ?? stored)
         },
         messages: (box, boxes) => RecordMessages.open(driver, box, boxes),
       }),

@@ -30,7 +30,7 @@ export interface RecordName {
   readonly id: number
 }
 
-export interface Versioned {
+export interface VersionedRecord {
   /** A short ASCII string that is never reused for this record. */
   readonly version: string
   /** A small payload, which may be empty. */
@@ -43,14 +43,14 @@ export interface Versioned {
 export interface Records {
   /** The database name for error messages, from `databaseName(url)`. */
   readonly name: string
-  record(name: RecordName): Promise<Versioned | undefined>
+  record(name: RecordName): Promise<VersionedRecord | undefined>
   /** Returns all leases by slot number, in any order. The result may miss a `swap` that has not resolved. */
-  leases(): Promise<ReadonlyMap<number, Versioned>>
+  leases(): Promise<ReadonlyMap<number, VersionedRecord>>
   /**
    * Atomically sets the record if its version is `before`, where undefined means that it must not exist. Returns false
    * on a mismatch, which can also happen if the driver retried a call that had succeeded.
    */
-  swap(name: RecordName, before: string | undefined, next: Versioned): Promise<boolean>
+  swap(name: RecordName, before: string | undefined, next: VersionedRecord): Promise<boolean>
   /**
    * Returns an identity that changes when a dump is restored, so that nodes of a copy do not join the original mesh.
    */
@@ -70,7 +70,7 @@ export type Area = 'data' | 'pieces' | 'intent' | 'messages'
  * One operation on a slot's entries. Keys and values are never empty, but range bounds may be. The operations of one
  * call never share a key, so they can be applied in any order.
  */
-export type Part =
+export type EntryOp =
   | { readonly type: 'put'; readonly area: Area; readonly key: Uint8Array; readonly value: Uint8Array }
   | { readonly type: 'del'; readonly area: Area; readonly key: Uint8Array }
   | ({ readonly type: 'clear'; readonly area: Area } & KeyRange)
@@ -93,11 +93,11 @@ export interface RecordDriver extends Records {
   swap(
     name: RecordName,
     before: string | undefined,
-    next: Versioned,
-    parts?: readonly Part[],
+    next: VersionedRecord,
+    parts?: readonly EntryOp[],
   ): Promise<boolean>
   /** Applies operations to the `messages` area unconditionally. The call need not be atomic or durable. */
-  apply(slot: number, parts: readonly Part[]): Promise<void>
+  apply(slot: number, parts: readonly EntryOp[]): Promise<void>
   /** Returns the values in the order of `keys`, which may contain duplicates. */
   get(slot: number, area: Area, keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>>
   /**

@@ -12,24 +12,30 @@
 import { CarillonError, isCarillonError } from '../../../../errors.ts'
 import { fromLatin1, plainBytes, toLatin1 } from '../../../../lib/bytes.ts'
 import type { CursorOptions, KeyRange, StoreOp } from '../../../../ports/store.ts'
-import { type Entry, type Holding, type Outcome, PAGE_BYTES, type SlotEntries } from '../database-store.ts'
-import { GatheredReads } from '../gathered-reads.ts'
-import type { Statement, Step } from '../recent-writes.ts'
-import type { Part, RecordDriver } from './driver.ts'
-import { Head } from './head.ts'
-import { bytesOf, keysIn, piecesOf, valuesOf } from './parts.ts'
+import {
+  type Entry,
+  type Outcome,
+  PAGE_BYTES,
+  type SlotContext,
+  type SlotEntries,
+} from '../database-store.ts'
+import { ReadBatcher } from '../gathered-reads.ts'
+import type { SequencedWrite, Statement } from '../recent-writes.ts'
+import type { EntryOp, RecordDriver } from './driver.ts'
+import { SlotHead } from './head.ts'
+import { bytesOf, listKeys, readValues, splitIntoChunks } from './parts.ts'
 
 /** Maximum values or pages in a batch of reads that shares one head check. Larger batches would delay other work. */
-const GATHERED_VALUES_MAX = 2000
-const GATHERED_PAGES_MAX = 64
+const BATCH_VALUES_MAX = 2000
+const BATCH_PAGES_MAX = 64
 /** A mark that matches no write. It makes the caller fence the slot again. */
 const NO_MARK = '?'
-const WHOLE = 0
-const IN_PIECES = 1
+const INLINE = 0
+const CHUNKED = 1
 
-type Change = Statement & ({ readonly parts: readonly Part[] } | { readonly range: KeyRange })
+type Change = Statement & ({ readonly parts: readonly EntryOp[] } | { readonly range: KeyRange })
 
-interface PageQuestion {
+interface PageQuery {
   readonly range: Required<CursorOptions>
   readonly max: number
 }
@@ -37,43 +43,43 @@ interface PageQuestion {
 export class RecordEntries implements SlotEntries<Change> {
   base = ''
   readonly #driver: RecordDriver
-  readonly #holding: Holding
+  readonly #context: SlotContext
   readonly #slot: number
-  readonly #head: Head
+  readonly #head: SlotHead
   /** The chunk count of each chunked value, by key. */
-  readonly #large = new Map<string, number>()
+  readonly #chunkCounts = new Map<string, number>()
   /** False while a batch may be partly applied or still in flight. */
-  #isWhole = false
+  #isConsistent = false
   #batch: Promise<unknown> | undefined
   readonly #reads = new Set<Promise<unknown>>()
-  readonly #values = new GatheredReads<readonly Uint8Array[], Array<Uint8Array | undefined>>({
+  readonly #values = new ReadBatcher<readonly Uint8Array[], Array<Uint8Array | undefined>>({
     read: lists => this.#read(() => this.#valuesOf(lists)),
     sizeOf: keys => keys.length,
-    sizeMax: GATHERED_VALUES_MAX,
+    sizeMax: BATCH_VALUES_MAX,
   })
-  readonly #pages = new GatheredReads<PageQuestion, Entry[]>({
+  readonly #pages = new ReadBatcher<PageQuery, Entry[]>({
     read: pages => this.#read(() => Promise.all(pages.map(page => this.#pageOf(page)))),
     sizeOf: () => 1,
-    sizeMax: GATHERED_PAGES_MAX,
+    sizeMax: BATCH_PAGES_MAX,
   })
 
-  private constructor(driver: RecordDriver, holding: Holding) {
+  private constructor(driver: RecordDriver, context: SlotContext) {
     this.#driver = driver
-    this.#holding = holding
-    this.#slot = holding.lease.slot
-    this.#head = new Head(driver, holding.lease)
+    this.#context = context
+    this.#slot = context.lease.slot
+    this.#head = new SlotHead(driver, context.lease)
   }
 
-  static async open(driver: RecordDriver, holding: Holding): Promise<RecordEntries> {
-    const entries = new RecordEntries(driver, holding)
+  static async open(driver: RecordDriver, context: SlotContext): Promise<RecordEntries> {
+    const entries = new RecordEntries(driver, context)
     entries.base = await entries.fence()
     return entries
   }
 
   /** Builds a write statement. This backend syncs every write. */
-  writing(ops: readonly StoreOp[]): Change {
+  prepareWrite(ops: readonly StoreOp[]): Change {
     const last = ops.length === 1 ? ops : new Map(ops.map(op => [toLatin1(op.key), op])).values()
-    const parts: Part[] = []
+    const parts: EntryOp[] = []
     for (const op of last) {
       const key = new Uint8Array(op.key)
       if (op.type === 'del') parts.push({ type: 'del', area: 'data', key })
@@ -82,7 +88,7 @@ export class RecordEntries implements SlotEntries<Change> {
     return { parts, sync: true, bytes: parts.reduce((sum, part) => sum + bytesOf(part), 0) }
   }
 
-  clearing({ gte, lt }: KeyRange): Change {
+  prepareClear({ gte, lt }: KeyRange): Change {
     return {
       range: { gte: new Uint8Array(gte), lt: new Uint8Array(lt) },
       sync: true,
@@ -90,55 +96,55 @@ export class RecordEntries implements SlotEntries<Change> {
     }
   }
 
-  async carryOut({ statement, before, mark }: Step<Change>): Promise<Outcome | undefined> {
-    if (!this.#isWhole || this.#head.mark !== before) return undefined
+  async execute({ statement, before, mark }: SequencedWrite<Change>): Promise<Outcome | undefined> {
+    if (!this.#isConsistent || this.#head.mark !== before) return undefined
     const given = 'parts' in statement ? statement.parts : await this.#clearingParts(statement.range)
-    const parts = this.#withOldPieces(given)
+    const parts = this.#withChunkCleanup(given)
     const write = (): Promise<boolean> => this.#head.write(mark, parts)
     // A single operation, such as a journal commit, is atomic and need not block reads.
-    const isDone = await (parts.length <= 1 ? write() : this.#alone(write))
+    const isDone = await (parts.length <= 1 ? write() : this.#runExclusive(write))
     if (!isDone) return undefined
     return 'range' in statement && given[0]?.type === 'del' ? 'more' : 'done'
   }
 
-  async carryOutAll(steps: readonly Step<Change>[]): Promise<boolean> {
-    for (const step of steps) if ((await this.carryOut(step)) === undefined) return false
+  async executeAll(steps: readonly SequencedWrite<Change>[]): Promise<boolean> {
+    for (const step of steps) if ((await this.execute(step)) === undefined) return false
     return true
   }
 
   async mark(): Promise<string> {
-    return (await this.#head.markThere()) ?? NO_MARK
+    return (await this.#head.storedMark()) ?? NO_MARK
   }
 
   async fence(): Promise<string> {
-    await this.#alone(async () => {
+    await this.#runExclusive(async () => {
       await this.#head.take()
-      const keys = await keysIn(this.#driver, this.#slot, 'pieces')
-      this.#large.clear()
-      for (const key of keys) this.#count(key)
+      const keys = await listKeys(this.#driver, this.#slot, 'pieces')
+      this.#chunkCounts.clear()
+      for (const key of keys) this.#countChunk(key)
       return true
     })
     return this.#head.mark
   }
 
   values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
-    return this.#values.ask(keys)
+    return this.#values.load(keys)
   }
 
   page(range: Required<CursorOptions>, max: number): Promise<Entry[]> {
-    return this.#pages.ask({ range, max })
+    return this.#pages.load({ range, max })
   }
 
   /**
    * Runs `work` while no read is in flight. Unless it resolves to true, reads are invalid until the slot is fenced
    * again.
    */
-  #alone(work: () => Promise<boolean>): Promise<boolean> {
+  #runExclusive(work: () => Promise<boolean>): Promise<boolean> {
     const done = Promise.allSettled(this.#reads)
       .then(async () => {
-        this.#isWhole = false
-        this.#isWhole = await work()
-        return this.#isWhole
+        this.#isConsistent = false
+        this.#isConsistent = await work()
+        return this.#isConsistent
       })
       .finally(() => {
         this.#batch = undefined
@@ -147,7 +153,7 @@ export class RecordEntries implements SlotEntries<Change> {
     return done
   }
 
-  async #clearingParts(range: KeyRange): Promise<Part[]> {
+  async #clearingParts(range: KeyRange): Promise<EntryOp[]> {
     const area = 'data'
     if (isEmpty(range)) return []
     if (this.#driver.clearsRanges) return [{ type: 'clear', area, ...range }]
@@ -157,34 +163,34 @@ export class RecordEntries implements SlotEntries<Change> {
   }
 
   /** Adds deletions for the chunks that the operations would orphan. */
-  #withOldPieces(parts: readonly Part[]): readonly Part[] {
+  #withChunkCleanup(parts: readonly EntryOp[]): readonly EntryOp[] {
     const before = new Map<string, number>()
-    for (const part of this.#large.size === 0 ? [] : parts) {
+    for (const part of this.#chunkCounts.size === 0 ? [] : parts) {
       if (part.area !== 'data') continue
-      const names = part.type === 'clear' ? namesIn(part, this.#large.keys()) : [toLatin1(part.key)]
+      const names = part.type === 'clear' ? namesIn(part, this.#chunkCounts.keys()) : [toLatin1(part.key)]
       for (const name of names) {
-        before.set(name, this.#large.get(name) ?? 0)
-        this.#large.delete(name)
+        before.set(name, this.#chunkCounts.get(name) ?? 0)
+        this.#chunkCounts.delete(name)
       }
     }
     // If the write fails, `fence` rebuilds these counts.
-    for (const part of parts) if (part.type === 'put' && part.area === 'pieces') this.#count(part.key)
-    const old: Part[] = []
+    for (const part of parts) if (part.type === 'put' && part.area === 'pieces') this.#countChunk(part.key)
+    const old: EntryOp[] = []
     for (const [name, count] of before)
-      for (let at = this.#large.get(name) ?? 0; at < count; at++)
-        old.push({ type: 'del', area: 'pieces', key: pieceKey(fromLatin1(name), at) })
+      for (let at = this.#chunkCounts.get(name) ?? 0; at < count; at++)
+        old.push({ type: 'del', area: 'pieces', key: chunkKey(fromLatin1(name), at) })
     return old.length === 0 ? parts : [...parts, ...old]
   }
 
-  #count(piece: Uint8Array): void {
-    const name = toLatin1(piece.subarray(4))
-    this.#large.set(name, (this.#large.get(name) ?? 0) + 1)
+  #countChunk(chunk: Uint8Array): void {
+    const name = toLatin1(chunk.subarray(4))
+    this.#chunkCounts.set(name, (this.#chunkCounts.get(name) ?? 0) + 1)
   }
 
   #read<T>(read: () => Promise<T[]>): Promise<T[]> {
-    return this.#holding.read(async () => {
+    return this.#context.read(async () => {
       while (this.#batch !== undefined) await this.#batch
-      if (!this.#isWhole) return { mark: NO_MARK, found: [] }
+      if (!this.#isConsistent) return { mark: NO_MARK, found: [] }
       const reading = read()
       this.#reads.add(reading)
       try {
@@ -201,32 +207,32 @@ export class RecordEntries implements SlotEntries<Change> {
     lists: ReadonlyArray<readonly Uint8Array[]>,
   ): Promise<Array<Array<Uint8Array | undefined>>> {
     const keys = lists.flat()
-    const values = await valuesOf(this.#driver, this.#slot, 'data', keys)
+    const values = await readValues(this.#driver, this.#slot, 'data', keys)
     for (const [at, stored] of values.entries())
       if (stored !== undefined)
-        values[at] = wholeValue(stored) ?? (await this.#joined(keys[at] as Uint8Array, stored))
+        values[at] = inlineValue(stored) ?? (await this.#readChunkedValue(keys[at] as Uint8Array, stored))
     return lists.map(({ length }) => values.splice(0, length))
   }
 
-  async #pageOf({ range, max }: PageQuestion): Promise<Entry[]> {
+  async #pageOf({ range, max }: PageQuery): Promise<Entry[]> {
     if (isEmpty(range)) return []
     const page = await this.#driver.page(this.#slot, 'data', range, max)
     if (!range.values) return page.map(([key]) => [plainBytes(key), new Uint8Array(0)])
     const entries: Entry[] = []
     for (const [key, stored] of page) {
-      const value = wholeValue(stored) ?? (await this.#joined(key, stored))
+      const value = inlineValue(stored) ?? (await this.#readChunkedValue(key, stored))
       entries.push([plainBytes(key), value])
-      if (stored[0] === IN_PIECES && value.length >= PAGE_BYTES) break
+      if (stored[0] === CHUNKED && value.length >= PAGE_BYTES) break
     }
     return entries
   }
 
-  async #joined(key: Uint8Array, stored: Uint8Array): Promise<Uint8Array> {
-    if (stored[0] === IN_PIECES && stored.length === 9) {
+  async #readChunkedValue(key: Uint8Array, stored: Uint8Array): Promise<Uint8Array> {
+    if (stored[0] === CHUNKED && stored.length === 9) {
       const head = Buffer.from(stored)
-      const keys = Array.from({ length: head.readUInt32LE(5) }, (_, at) => pieceKey(key, at))
-      const pieces = await valuesOf(this.#driver, this.#slot, 'pieces', keys)
-      const value = Buffer.concat(pieces.filter(piece => piece !== undefined))
+      const keys = Array.from({ length: head.readUInt32LE(5) }, (_, at) => chunkKey(key, at))
+      const chunks = await readValues(this.#driver, this.#slot, 'pieces', keys)
+      const value = Buffer.concat(chunks.filter(chunk => chunk !== undefined))
       if (value.length === head.readUInt32LE(1)) return plainBytes(value)
     }
     throw new CarillonError(
@@ -237,29 +243,29 @@ export class RecordEntries implements SlotEntries<Change> {
 }
 
 /** Returns the inline value, or undefined if the value is stored in chunks. */
-export function wholeValue(stored: Uint8Array): Uint8Array | undefined {
-  return stored[0] === WHOLE ? plainBytes(stored).subarray(1) : undefined
+export function inlineValue(stored: Uint8Array): Uint8Array | undefined {
+  return stored[0] === INLINE ? plainBytes(stored).subarray(1) : undefined
 }
 
-function putsOf(key: Uint8Array, value: Uint8Array, valueBytes: number): Part[] {
+function putsOf(key: Uint8Array, value: Uint8Array, valueBytes: number): EntryOp[] {
   const stored = new Uint8Array(1 + value.length)
   stored.set(value, 1)
   if (stored.length <= valueBytes) return [{ type: 'put', area: 'data', key, value: stored }]
-  const pieces = piecesOf(stored.subarray(1), valueBytes)
-  const head = Buffer.alloc(9, IN_PIECES)
+  const chunks = splitIntoChunks(stored.subarray(1), valueBytes)
+  const head = Buffer.alloc(9, CHUNKED)
   head.writeUInt32LE(value.length, 1)
-  head.writeUInt32LE(pieces.length, 5)
+  head.writeUInt32LE(chunks.length, 5)
   return [
     { type: 'put', area: 'data', key, value: head },
-    ...pieces.map((value, at): Part => ({ type: 'put', area: 'pieces', key: pieceKey(key, at), value })),
+    ...chunks.map((value, at): EntryOp => ({ type: 'put', area: 'pieces', key: chunkKey(key, at), value })),
   ]
 }
 
-function pieceKey(key: Uint8Array, index: number): Uint8Array {
-  const piece = Buffer.alloc(4 + key.length)
-  piece.writeUInt32BE(index)
-  piece.set(key, 4)
-  return piece
+function chunkKey(key: Uint8Array, index: number): Uint8Array {
+  const chunk = Buffer.alloc(4 + key.length)
+  chunk.writeUInt32BE(index)
+  chunk.set(key, 4)
+  return chunk
 }
 
 function isEmpty({ gte, lt }: KeyRange): boolean {

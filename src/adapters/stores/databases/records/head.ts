@@ -13,10 +13,17 @@
  */
 
 import { CarillonError } from '../../../../errors.ts'
-import { fromLatin1, readable, toLatin1 } from '../../../../lib/bytes.ts'
+import { fromLatin1, toLatin1, tryDecode } from '../../../../lib/bytes.ts'
 import type { Lease } from '../lease.ts'
-import type { Part, RecordDriver, RecordName } from './driver.ts'
-import { callsOf, decodeParts, encodeParts, keysIn, piecesOf, valuesOf } from './parts.ts'
+import type { EntryOp, RecordDriver, RecordName } from './driver.ts'
+import {
+  decodeEntryOps,
+  encodeEntryOps,
+  listKeys,
+  readValues,
+  splitIntoCalls,
+  splitIntoChunks,
+} from './parts.ts'
 
 const NO_INTENT = new Uint8Array(0)
 
@@ -28,12 +35,12 @@ interface Version {
   readonly mark: string
 }
 
-export class Head {
+export class SlotHead {
   readonly #driver: RecordDriver
   readonly #lease: Lease
   readonly #name: RecordName
   /** The version that this holder last wrote. */
-  #version = versionIn(undefined)
+  #version = parseVersion(undefined)
 
   constructor(driver: RecordDriver, lease: Lease) {
     this.#driver = driver
@@ -46,17 +53,17 @@ export class Head {
   }
 
   /** Returns the stored mark, or undefined if the database lost this holder's writes or there is a newer holder. */
-  async markThere(): Promise<string | undefined> {
+  async storedMark(): Promise<string | undefined> {
     const { step } = this.#version
-    const there = versionIn((await this.#driver.record(this.#name))?.version)
-    return there.step >= step && there.epoch <= Number(this.#lease.epoch) ? there.mark : undefined
+    const stored = parseVersion((await this.#driver.record(this.#name))?.version)
+    return stored.step >= step && stored.epoch <= Number(this.#lease.epoch) ? stored.mark : undefined
   }
 
   /** Fences out in-flight writes and completes any partial batch. Rejects with STORE_LOCKED if the slot was lost. */
   async take(): Promise<void> {
     for (;;) {
       const found = await this.#driver.record(this.#name)
-      const version = versionIn(found?.version)
+      const version = parseVersion(found?.version)
       // A higher epoch means either a newer holder, in which case raiseEpoch throws, or a rolled-back lease.
       if (version.epoch > Number(this.#lease.epoch)) await this.#lease.raiseEpoch()
       else if (await this.#takeFrom(version, found?.body ?? NO_INTENT)) return
@@ -67,40 +74,40 @@ export class Head {
    * Writes a batch. Returns false if the head changed unexpectedly, in which case the batch may be committed or partly
    * applied.
    */
-  async write(mark: string, parts: readonly Part[]): Promise<boolean> {
+  async write(mark: string, parts: readonly EntryOp[]): Promise<boolean> {
     const { limits } = this.#driver
-    if (callsOf(parts, limits).length <= 1) return this.#set(mark, NO_INTENT, parts)
-    const staged = piecesOf(encodeParts(parts), limits.valueBytes).map(
-      (value, at): Part => ({ type: 'put', area: 'intent', key: digitsOf(at), value }),
+    if (splitIntoCalls(parts, limits).length <= 1) return this.#set(mark, NO_INTENT, parts)
+    const staged = splitIntoChunks(encodeEntryOps(parts), limits.valueBytes).map(
+      (value, at): EntryOp => ({ type: 'put', area: 'intent', key: digitsOf(at), value }),
     )
     const intent = digitsOf(staged.length)
     return (
-      (await this.#carryOut(staged, NO_INTENT)) &&
+      (await this.#apply(staged, NO_INTENT)) &&
       (await this.#set(mark, intent, [])) &&
-      (await this.#carryOut(parts, intent)) &&
-      this.#sweep(staged.map((_, at) => digitsOf(at)))
+      (await this.#apply(parts, intent)) &&
+      this.#deleteIntent(staged.map((_, at) => digitsOf(at)))
     )
   }
 
   async #takeFrom(version: Version, intent: Uint8Array): Promise<boolean> {
     if (!(await this.#set(version.mark, intent, [], version))) return false
     if (intent.length > 0) {
-      const parts = await this.#partsOf(intent)
-      if (parts === undefined || !(await this.#carryOut(parts, intent))) return false
+      const parts = await this.#readIntent(intent)
+      if (parts === undefined || !(await this.#apply(parts, intent))) return false
     }
-    return this.#sweep(await keysIn(this.#driver, this.#name.id, 'intent'))
+    return this.#deleteIntent(await listKeys(this.#driver, this.#name.id, 'intent'))
   }
 
   /**
    * Reads the staged operations. Returns undefined if the head has changed, because a new holder may have replaced the
    * chunks.
    */
-  async #partsOf(intent: Uint8Array): Promise<Part[] | undefined> {
+  async #readIntent(intent: Uint8Array): Promise<EntryOp[] | undefined> {
     const keys = Array.from({ length: Number(toLatin1(intent)) }, (_, at) => digitsOf(at))
-    const pieces = await valuesOf(this.#driver, this.#name.id, 'intent', keys)
+    const chunks = await readValues(this.#driver, this.#name.id, 'intent', keys)
     if ((await this.#driver.record(this.#name))?.version !== this.#version.text) return undefined
-    const isWhole = pieces.length > 0 && pieces.every(piece => piece !== undefined)
-    const parts = isWhole ? readable(() => decodeParts(Buffer.concat(pieces))) : undefined
+    const isComplete = chunks.length > 0 && chunks.every(chunk => chunk !== undefined)
+    const parts = isComplete ? tryDecode(() => decodeEntryOps(Buffer.concat(chunks))) : undefined
     if (parts !== undefined) return parts
     throw new CarillonError(
       'STORE_CORRUPT',
@@ -109,16 +116,16 @@ export class Head {
   }
 
   /** Deletes the staged chunks. The first deletion also removes the head's reference to the intent. */
-  #sweep(keys: readonly Uint8Array[]): Promise<boolean> {
-    return this.#carryOut(
+  #deleteIntent(keys: readonly Uint8Array[]): Promise<boolean> {
+    return this.#apply(
       keys.map(key => ({ type: 'del', area: 'intent', key })),
       NO_INTENT,
     )
   }
 
   /** Applies the operations in as many calls as needed, keeping `intent` as the head's body. */
-  async #carryOut(parts: readonly Part[], intent: Uint8Array): Promise<boolean> {
-    for (const call of callsOf(parts, this.#driver.limits))
+  async #apply(parts: readonly EntryOp[], intent: Uint8Array): Promise<boolean> {
+    for (const call of splitIntoCalls(parts, this.#driver.limits))
       if (!(await this.#set(this.mark, intent, call))) return false
     return true
   }
@@ -126,7 +133,7 @@ export class Head {
   async #set(
     mark: string,
     body: Uint8Array,
-    parts: readonly Part[],
+    parts: readonly EntryOp[],
     before = this.#version,
   ): Promise<boolean> {
     const { epoch } = this.#lease
@@ -139,7 +146,7 @@ export class Head {
   }
 }
 
-function versionIn(text: string | undefined): Version {
+function parseVersion(text: string | undefined): Version {
   const [epoch = 0, step = 0, ...mark] = text?.split(' ') ?? []
   return { text, epoch: Number(epoch), step: Number(step), mark: mark.join(' ') }
 }

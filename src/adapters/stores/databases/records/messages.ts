@@ -8,39 +8,44 @@
  *   value   u8 1 for the last chunk and 0 otherwise, followed by the chunk
  */
 
-import { ByteReader, ByteWriter, fromLatin1, readable, toLatin1 } from '../../../../lib/bytes.ts'
-import type { Message, MessageBox, OutgoingMessage } from '../../../network/database/messages.ts'
-import { MessageWait } from '../message-wait.ts'
-import type { Part, RecordDriver } from './driver.ts'
-import { callsOf, keysIn, piecesOf } from './parts.ts'
-import type { Boxes } from './slots.ts'
+import { ByteReader, ByteWriter, fromLatin1, toLatin1, tryDecode } from '../../../../lib/bytes.ts'
+import type { Mailbox, Message, OutgoingMessage } from '../../../network/database/messages.ts'
+import { PollBackoff } from '../message-wait.ts'
+import type { EntryOp, RecordDriver } from './driver.ts'
+import { listKeys, splitIntoCalls, splitIntoChunks } from './parts.ts'
+import type { MailboxSlots } from './slots.ts'
 
 const AREA = 'messages'
 /** Maximum chunks per read. */
 const READ_MAX = 200
 /** The fallback poll interval for drivers with push notifications. */
-const WATCHING_MS = 1000
+const FALLBACK_POLL_MS = 1000
 
-export class RecordMessages implements MessageBox {
+export class RecordMessages implements Mailbox {
   readonly #driver: RecordDriver
   readonly #box: string
   readonly #slot: number
-  readonly #look: () => Promise<Boxes>
-  #boxes: Boxes
-  #parcels = 0
+  readonly #listMailboxes: () => Promise<MailboxSlots>
+  #boxes: MailboxSlots
+  #batchCount = 0
   /** The partly received batch of each sender. */
-  readonly #begun = new Map<string, { readonly parcel: string; readonly pieces: Uint8Array[] }>()
-  #read: Uint8Array[] = []
-  readonly #poll = new MessageWait()
+  readonly #partialBatches = new Map<string, { readonly batch: string; readonly chunks: Uint8Array[] }>()
+  #deliveredKeys: Uint8Array[] = []
+  readonly #poll = new PollBackoff()
   /** Whether there may be unread messages. */
   #isWoken = true
   readonly #unwatch: (() => void) | undefined
   #isClosed = false
 
-  private constructor(driver: RecordDriver, box: string, look: () => Promise<Boxes>, boxes: Boxes) {
+  private constructor(
+    driver: RecordDriver,
+    box: string,
+    listMailboxes: () => Promise<MailboxSlots>,
+    boxes: MailboxSlots,
+  ) {
     this.#driver = driver
     this.#box = box
-    this.#look = look
+    this.#listMailboxes = listMailboxes
     this.#boxes = boxes
     // A holder that has lost its slot reads slot 0, which never receives messages.
     this.#slot = boxes.get(box) ?? 0
@@ -50,25 +55,29 @@ export class RecordMessages implements MessageBox {
     })
   }
 
-  static async open(driver: RecordDriver, box: string, look: () => Promise<Boxes>): Promise<RecordMessages> {
-    const messages = new RecordMessages(driver, box, look, await look())
+  static async open(
+    driver: RecordDriver,
+    box: string,
+    listMailboxes: () => Promise<MailboxSlots>,
+  ): Promise<RecordMessages> {
+    const messages = new RecordMessages(driver, box, listMailboxes, await listMailboxes())
     // A failed cleanup only wastes space.
     messages.clear().catch(() => undefined)
     return messages
   }
 
   async send(messages: readonly OutgoingMessage[]): Promise<void> {
-    if (messages.some(({ to }) => !this.#boxes.has(to))) this.#boxes = await this.#look()
-    const parcel = digits(++this.#parcels)
+    if (messages.some(({ to }) => !this.#boxes.has(to))) this.#boxes = await this.#listMailboxes()
+    const batch = digits(++this.#batchCount)
     const sent = [...Map.groupBy(messages, ({ to }) => to)].map(async ([to, some]) => {
       const slot = this.#boxes.get(to)
       if (slot === undefined) return
       const out = new ByteWriter()
       for (const { bytes } of some) out.lenBytes(bytes)
-      const pieces = piecesOf(out.view(), this.#driver.limits.valueBytes - 1)
-      for (const [at, piece] of pieces.entries()) {
-        const key = fromLatin1(`${to} ${this.#box} ${parcel} ${digits(at)}`)
-        const value = Buffer.concat([Uint8Array.of(at === pieces.length - 1 ? 1 : 0), piece])
+      const chunks = splitIntoChunks(out.view(), this.#driver.limits.valueBytes - 1)
+      for (const [at, chunk] of chunks.entries()) {
+        const key = fromLatin1(`${to} ${this.#box} ${batch} ${digits(at)}`)
+        const value = Buffer.concat([Uint8Array.of(at === chunks.length - 1 ? 1 : 0), chunk])
         await this.#driver.apply(slot, [{ type: 'put', area: AREA, key, value }])
       }
     })
@@ -76,7 +85,7 @@ export class RecordMessages implements MessageBox {
     await Promise.allSettled(sent)
     await Promise.all(sent)
     // Poll quickly, because a response is likely to follow.
-    this.#poll.shorten()
+    this.#poll.reset()
     if (this.#unwatch === undefined) this.#poll.wake()
   }
 
@@ -88,18 +97,18 @@ export class RecordMessages implements MessageBox {
       values: true,
     }
     while (!this.#isClosed) {
-      await this.#delete(this.#read)
-      this.#read = []
-      if (!this.#isWoken && !this.#isClosed) await this.#poll.wait(this.#unwatch && WATCHING_MS)
+      await this.#delete(this.#deliveredKeys)
+      this.#deliveredKeys = []
+      if (!this.#isWoken && !this.#isClosed) await this.#poll.wait(this.#unwatch && FALLBACK_POLL_MS)
       if (this.#isClosed) break
       this.#isWoken = false
       const page = await this.#driver.page(this.#slot, AREA, range, READ_MAX)
       if (page.length === 0) continue
       // Read again immediately, because even a short page may be followed by more entries.
       this.#isWoken = true
-      this.#poll.shorten()
-      this.#read = page.map(([key]) => key)
-      const messages = page.flatMap(([key, value]) => this.#messagesWith(key, value))
+      this.#poll.reset()
+      this.#deliveredKeys = page.map(([key]) => key)
+      const messages = page.flatMap(([key, value]) => this.#addChunk(key, value))
       if (messages.length > 0) return messages
     }
     return []
@@ -107,10 +116,10 @@ export class RecordMessages implements MessageBox {
 
   /** Deletes messages for previous holders of this slot. */
   async clear(): Promise<void> {
-    const keys = await keysIn(this.#driver, this.#slot, AREA)
+    const keys = await listKeys(this.#driver, this.#slot, AREA)
     if (keys.length === 0) return
     // List the mailboxes after the keys, so that a new mailbox's messages are never deleted.
-    const boxes = await this.#look()
+    const boxes = await this.#listMailboxes()
     await this.#delete(keys.filter(key => !boxes.has(toLatin1(key).split(' ')[0] as string)))
   }
 
@@ -119,24 +128,24 @@ export class RecordMessages implements MessageBox {
     this.#isClosed = true
     this.#unwatch?.()
     this.#poll.wake()
-    await this.#delete(this.#read).catch(() => undefined)
+    await this.#delete(this.#deliveredKeys).catch(() => undefined)
   }
 
   /** Adds a chunk and returns the batch's messages if it is complete. A failed batch is resent with a higher number. */
-  #messagesWith(key: Uint8Array, value: Uint8Array): Message[] {
-    const [, from = '', parcel = '', index] = toLatin1(key).split(' ')
-    let begun = this.#begun.get(from)
-    if (begun === undefined || begun.parcel < parcel) {
-      begun = { parcel, pieces: [] }
-      this.#begun.set(from, begun)
+  #addChunk(key: Uint8Array, value: Uint8Array): Message[] {
+    const [, from = '', batch = '', index] = toLatin1(key).split(' ')
+    let partial = this.#partialBatches.get(from)
+    if (partial === undefined || partial.batch < batch) {
+      partial = { batch, chunks: [] }
+      this.#partialBatches.set(from, partial)
     }
-    if (begun.parcel !== parcel || begun.pieces.length !== Number(index)) return []
-    begun.pieces.push(value.subarray(1))
+    if (partial.batch !== batch || partial.chunks.length !== Number(index)) return []
+    partial.chunks.push(value.subarray(1))
     if (value[0] === 0) return []
-    this.#begun.delete(from)
-    const reader = new ByteReader(Buffer.concat(begun.pieces))
+    this.#partialBatches.delete(from)
+    const reader = new ByteReader(Buffer.concat(partial.chunks))
     const messages: Message[] = []
-    readable(() => {
+    tryDecode(() => {
       while (reader.remaining > 0)
         messages.push({ from, bytes: new Uint8Array(reader.lenBytes(reader.remaining)) })
     })
@@ -144,8 +153,8 @@ export class RecordMessages implements MessageBox {
   }
 
   async #delete(keys: readonly Uint8Array[]): Promise<void> {
-    const parts = keys.map((key): Part => ({ type: 'del', area: AREA, key }))
-    for (const call of callsOf(parts, this.#driver.limits)) await this.#driver.apply(this.#slot, call)
+    const parts = keys.map((key): EntryOp => ({ type: 'del', area: AREA, key }))
+    for (const call of splitIntoCalls(parts, this.#driver.limits)) await this.#driver.apply(this.#slot, call)
   }
 }
 

@@ -3,7 +3,7 @@
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../../lib/bytes.ts'
 import type { KeyRange } from '../../../../ports/store.ts'
 import { keyAfter } from '../database-store.ts'
-import type { Area, Limits, Part, RecordDriver } from './driver.ts'
+import type { Area, EntryOp, Limits, RecordDriver } from './driver.ts'
 
 /** The array indexes are stored in intents, so the order must not change. */
 const TYPES = ['put', 'del', 'clear'] as const
@@ -14,15 +14,15 @@ const PART_BYTES = 12
 /** Covers every key of an area other than `data`. None of those keys starts with byte 255. */
 const WHOLE_AREA: KeyRange = { gte: Uint8Array.of(0), lt: Uint8Array.of(255) }
 
-export function bytesOf(part: Part): number {
+export function bytesOf(part: EntryOp): number {
   if (part.type === 'clear') return part.gte.length + part.lt.length
   return part.key.length + (part.type === 'put' ? part.value.length : 0)
 }
 
 /** Splits the operations, in order, into groups that each fit into one driver call. */
-export function callsOf(parts: readonly Part[], limits: Limits): Part[][] {
-  const calls: Part[][] = []
-  let call: Part[] = []
+export function splitIntoCalls(parts: readonly EntryOp[], limits: Limits): EntryOp[][] {
+  const calls: EntryOp[][] = []
+  let call: EntryOp[] = []
   let bytes = Number.POSITIVE_INFINITY
   for (const part of parts) {
     if (call.length === limits.parts || bytes + bytesOf(part) > limits.bytes) {
@@ -37,14 +37,14 @@ export function callsOf(parts: readonly Part[], limits: Limits): Part[][] {
 }
 
 /** Splits a buffer into views of at most `size` bytes. */
-export function piecesOf(bytes: Uint8Array, size: number): Uint8Array[] {
+export function splitIntoChunks(bytes: Uint8Array, size: number): Uint8Array[] {
   return Array.from({ length: Math.ceil(bytes.length / size) }, (_, at) =>
     bytes.subarray(at * size, (at + 1) * size),
   )
 }
 
 /** Reads any number of keys, using as many driver calls as needed. */
-export async function valuesOf(
+export async function readValues(
   driver: RecordDriver,
   slot: number,
   area: Area,
@@ -63,7 +63,7 @@ export async function valuesOf(
 }
 
 /** Lists all keys of an area other than `data`. */
-export async function keysIn(driver: RecordDriver, slot: number, area: Area): Promise<Uint8Array[]> {
+export async function listKeys(driver: RecordDriver, slot: number, area: Area): Promise<Uint8Array[]> {
   const keys: Uint8Array[] = []
   for (let { gte } = WHOLE_AREA; ; ) {
     const range = { ...WHOLE_AREA, gte, reverse: false, values: false }
@@ -75,7 +75,7 @@ export async function keysIn(driver: RecordDriver, slot: number, area: Area): Pr
 }
 
 /** Encodes each operation as a u8 type and a u8 area, followed by its length-prefixed key and value or range bounds. */
-export function encodeParts(parts: readonly Part[]): Uint8Array {
+export function encodeEntryOps(parts: readonly EntryOp[]): Uint8Array {
   const out = new ByteWriter(parts.reduce((sum, part) => sum + bytesOf(part) + PART_BYTES, PART_BYTES))
   for (const part of parts) {
     out.u8(TYPES.indexOf(part.type))
@@ -87,10 +87,10 @@ export function encodeParts(parts: readonly Part[]): Uint8Array {
 }
 
 /** Throws CorruptBytes if the intent is malformed. */
-export function decodeParts(bytes: Uint8Array): Part[] {
+export function decodeEntryOps(bytes: Uint8Array): EntryOp[] {
   const reader = new ByteReader(bytes)
   const next = (): Uint8Array => reader.lenBytes(bytes.length)
-  const parts: Part[] = []
+  const parts: EntryOp[] = []
   while (reader.remaining > 0) {
     const [type, area] = [TYPES[reader.u8()], AREAS[reader.u8()]]
     if (type === undefined || area === undefined) throw new CorruptBytes('a part of an unknown kind')

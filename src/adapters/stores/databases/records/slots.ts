@@ -10,23 +10,23 @@
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { META_KEY } from '../../../../engine/store/keys.ts'
-import { storeIn } from '../../../../engine/store/meta.ts'
+import { readStoreIds } from '../../../../engine/store/meta.ts'
 import { utf8Of } from '../../../../lib/bytes.ts'
 import { MESH_KEY } from '../../../../protocols/membership/persistence.ts'
-import type { MessageBox } from '../../../network/database/messages.ts'
-import type { Holder } from '../../../system/process-identity.ts'
-import { unlessLost } from '../database-server.ts'
+import type { Mailbox } from '../../../network/database/messages.ts'
+import type { SlotHolder } from '../../../system/process-identity.ts'
+import { retryOnLostConnection } from '../database-server.ts'
 import {
   type DatabaseSlots,
   type HeldSlot,
-  isOfCopy,
+  isMarkedAsCopy,
   type KnownSlot,
-  keptAtHome,
   LEASE_MS,
   type Renewal,
-  type Taker,
+  type SlotClaim,
+  withDatabaseIdentity,
 } from '../slots.ts'
-import type { RecordName, Records, Versioned } from './driver.ts'
+import type { RecordName, Records, VersionedRecord } from './driver.ts'
 
 const ACCESS: RecordName = { kind: 'mesh', id: 1 }
 /** A record that nodes update repeatedly while they wait for the mesh to bootstrap. */
@@ -40,19 +40,19 @@ interface LeaseRecord {
   readonly epoch: number
   /** The holder's token, which is absent after the slot is released. */
   readonly token?: string | undefined
-  readonly holder: Holder
+  readonly holder: SlotHolder
   /** A random value that changes with each renewal. */
   readonly until: string
   readonly addresses?: readonly string[] | undefined
 }
 
 /** Slot numbers by mailbox name. */
-export type Boxes = ReadonlyMap<string, number>
+export type MailboxSlots = ReadonlyMap<string, number>
 
 interface SlotContents {
   /** Reads a key from any slot, without holding it. */
   value(slot: number, key: Uint8Array): Promise<Uint8Array | undefined>
-  messages(box: string, boxes: () => Promise<Boxes>): Promise<MessageBox>
+  messages(box: string, boxes: () => Promise<MailboxSlots>): Promise<Mailbox>
 }
 
 type Ids = Pick<KnownSlot, 'store' | 'key'>
@@ -62,9 +62,9 @@ export class RecordSlots implements DatabaseSlots {
   readonly #contents: SlotContents
   /** For each slot, the last observed renewal and when it was first seen (monotonic milliseconds). */
   readonly #seen = new Map<number, { readonly until: string; readonly since: number }>()
-  #troubleAt = Number.NEGATIVE_INFINITY
+  #lastFailureAt = Number.NEGATIVE_INFINITY
   /** The lease records that this process last wrote, by slot. They save a read on each renewal. */
-  readonly #own = new Map<number, Versioned>()
+  readonly #lastWritten = new Map<number, VersionedRecord>()
   readonly #ids = new Map<number, { readonly epoch: number; readonly at: number; readonly ids: Ids }>()
   #awaited: { readonly version: string | undefined; readonly changedAt: number } | undefined
 
@@ -78,21 +78,21 @@ export class RecordSlots implements DatabaseSlots {
   }
 
   async held(count: number): Promise<HeldSlot[]> {
-    return (await this.#look()).flatMap(({ slot, held }) => (slot <= count ? (held ?? []) : []))
+    return (await this.#readLeases()).flatMap(({ slot, held }) => (slot <= count ? (held ?? []) : []))
   }
 
   all(): Promise<KnownSlot[]> {
     return this.#all(0)
   }
 
-  async take(slot: number, { token, holder, dead, asMesh }: Taker): Promise<string | undefined> {
-    const taken = await this.#change(slot, (lease, askedAt) => {
+  async take(slot: number, { token, holder, dead, asMesh }: SlotClaim): Promise<string | undefined> {
+    const taken = await this.#change(slot, (lease, queriedAt) => {
       // Finding our own token means that an earlier attempt succeeded but its response was lost.
       const isFree =
         lease?.token === undefined ||
         lease.token === token ||
         String(lease.epoch) === dead ||
-        this.#silentMs(slot, lease, askedAt) >= LEASE_MS
+        this.#silentMs(slot, lease, queriedAt) >= LEASE_MS
       if (!isFree) return undefined
       return {
         epoch: (lease?.epoch ?? 0) + 1,
@@ -125,7 +125,7 @@ export class RecordSlots implements DatabaseSlots {
     await this.#changeOwn(slot, token, () => ({ token: undefined, addresses: undefined }))
   }
 
-  async askFor({ slot, epoch, holder }: HeldSlot): Promise<void> {
+  async requestHandover({ slot, epoch, holder }: HeldSlot): Promise<void> {
     await this.#change(slot, lease =>
       lease?.epoch === Number(epoch) ? { ...lease, holder: { ...holder, isAskedFor: true } } : undefined,
     )
@@ -135,93 +135,95 @@ export class RecordSlots implements DatabaseSlots {
     await this.#changeOwn(slot, token, () => ({ addresses }))
   }
 
-  async isFounded(slots: 'all' | 'held'): Promise<boolean> {
-    for (const { slot, held } of await this.#look())
+  async isBootstrapped(slots: 'all' | 'held'): Promise<boolean> {
+    for (const { slot, held } of await this.#readLeases())
       if ((slots === 'all' || held?.isOver === false) && (await this.#stored(slot, MESH_KEY)) !== undefined)
         return true
     return false
   }
 
-  async awaitMesh(): Promise<void> {
+  async announceWaiting(): Promise<void> {
     // A failed swap is fine, because it means that another waiting node has updated the record.
-    await this.#ask(async () =>
+    await this.#query(async () =>
       this.#driver.swap(AWAITED, (await this.#driver.record(AWAITED))?.version, recordOf('')),
     )
   }
 
-  async isMeshAwaited(): Promise<boolean> {
-    const version = (await this.#ask(() => this.#driver.record(AWAITED)))?.version
+  async hasWaitingNodes(): Promise<boolean> {
+    const version = (await this.#query(() => this.#driver.record(AWAITED)))?.version
     this.#awaited ??= { version, changedAt: Number.NEGATIVE_INFINITY }
     if (version !== this.#awaited.version) this.#awaited = { version, changedAt: performance.now() }
     return performance.now() - this.#awaited.changedAt < LEASE_MS
   }
 
   async access(): Promise<string | undefined> {
-    const record = await this.#ask(() => this.#driver.record(ACCESS))
+    const record = await this.#query(() => this.#driver.record(ACCESS))
     if (record === undefined) return undefined
-    const kept = utf8Of(record.body)
+    const stored = utf8Of(record.body)
     const home = await this.#home()
-    const here = home === undefined ? undefined : keptAtHome(kept, home)
-    if (here === undefined) return kept
-    if (isOfCopy(here)) {
+    const updated = home === undefined ? undefined : withDatabaseIdentity(stored, home)
+    if (updated === undefined) return stored
+    if (isMarkedAsCopy(updated)) {
       // Wait for the leases that were copied from the original database to expire.
-      await this.#look()
+      await this.#readLeases()
       await sleep(LEASE_MS)
     }
-    await this.#ask(() => this.#driver.swap(ACCESS, record.version, recordOf(here)))
+    await this.#query(() => this.#driver.swap(ACCESS, record.version, recordOf(updated)))
     return this.access()
   }
 
   async isCopy(): Promise<boolean> {
-    const kept = await this.access()
-    if (kept !== undefined) return isOfCopy(kept)
+    const stored = await this.access()
+    if (stored !== undefined) return isMarkedAsCopy(stored)
     // No secret is stored if the nodes have a configured one, so record only the database's identity.
-    await this.keepAccess(JSON.stringify({ home: await this.#home() }))
+    await this.saveAccess(JSON.stringify({ home: await this.#home() }))
     return false
   }
 
-  keepAccess(access: string): Promise<void> {
-    return this.#ask(async () => {
+  saveAccess(access: string): Promise<void> {
+    return this.#query(async () => {
       for (;;) {
-        const kept = await this.#driver.record(ACCESS)
-        if (kept !== undefined && 'secrets' in JSON.parse(utf8Of(kept.body))) return
-        if (await this.#driver.swap(ACCESS, kept?.version, recordOf(access))) return
+        const stored = await this.#driver.record(ACCESS)
+        if (stored !== undefined && 'secrets' in JSON.parse(utf8Of(stored.body))) return
+        if (await this.#driver.swap(ACCESS, stored?.version, recordOf(access))) return
       }
     })
   }
 
-  async messages(token: string): Promise<MessageBox> {
-    const boxes = async (): Promise<Boxes> =>
+  async messages(token: string): Promise<Mailbox> {
+    const boxes = async (): Promise<MailboxSlots> =>
       new Map(
-        (await this.#look()).flatMap(({ slot, held }) => (held === undefined ? [] : [[held.token, slot]])),
+        (await this.#readLeases()).flatMap(({ slot, held }) =>
+          held === undefined ? [] : [[held.token, slot]],
+        ),
       )
     return this.#contents.messages(token, boxes)
   }
 
   /** Lists all slots. Member IDs rarely change within an epoch, so they are cached for `maxAgeMs`. */
-  async #all(agedMs: number): Promise<KnownSlot[]> {
-    const known = (await this.#look()).map(async ({ slot, lease: { epoch, holder }, held }) => {
+  async #all(maxAgeMs: number): Promise<KnownSlot[]> {
+    const known = (await this.#readLeases()).map(async ({ slot, lease: { epoch, holder }, held }) => {
       const at = performance.now()
-      let kept = this.#ids.get(slot)
-      if (kept?.epoch !== epoch || kept.ids.store === undefined || at - kept.at >= agedMs) {
+      let stored = this.#ids.get(slot)
+      if (stored?.epoch !== epoch || stored.ids.store === undefined || at - stored.at >= maxAgeMs) {
         const meta = await this.#stored(slot, META_KEY)
-        kept = { epoch, at, ids: meta === undefined ? { store: undefined } : storeIn(meta) }
-        this.#ids.set(slot, kept)
+        stored = { epoch, at, ids: meta === undefined ? { store: undefined } : readStoreIds(meta) }
+        this.#ids.set(slot, stored)
       }
       const isAwaited = held === undefined && holder.isAskedFor === true
-      return { slot, epoch: String(epoch), ...kept.ids, held, isAwaited }
+      return { slot, epoch: String(epoch), ...stored.ids, held, isAwaited }
     })
     return Promise.all(known)
   }
 
-  async #look(): Promise<Array<{ slot: number; lease: LeaseRecord; held: HeldSlot | undefined }>> {
-    const askedAt = performance.now()
-    const records = [...(await this.#ask(() => this.#driver.leases()))].sort(([a], [b]) => a - b)
+  async #readLeases(): Promise<Array<{ slot: number; lease: LeaseRecord; held: HeldSlot | undefined }>> {
+    const queriedAt = performance.now()
+    const records = [...(await this.#query(() => this.#driver.leases()))].sort(([a], [b]) => a - b)
     return records.map(([slot, record]) => {
-      const lease = leaseIn(record)
+      const lease = parseLease(record)
       const { epoch, token, holder, until, addresses } = lease
       if (token === undefined) return { slot, lease, held: undefined }
-      const silentMs = this.#silentMs(slot, lease, askedAt)
+      const silentMs = this.#silentMs(slot, lease, queriedAt)
       const isOver = silentMs >= LEASE_MS
       return {
         slot,
@@ -232,13 +234,13 @@ export class RecordSlots implements DatabaseSlots {
   }
 
   /** Returns how long a lease has gone unrenewed, according to a read that started at `queriedAt`. */
-  #silentMs(slot: number, { until }: LeaseRecord, askedAt: number): number {
+  #silentMs(slot: number, { until }: LeaseRecord, queriedAt: number): number {
     let seen = this.#seen.get(slot)
     if (seen?.until !== until) {
       seen = { until, since: performance.now() }
       this.#seen.set(slot, seen)
     }
-    return Math.max(0, askedAt - Math.max(seen.since, this.#troubleAt))
+    return Math.max(0, queriedAt - Math.max(seen.since, this.#lastFailureAt))
   }
 
   #changeOwn(
@@ -252,54 +254,54 @@ export class RecordSlots implements DatabaseSlots {
   /** Updates a lease in a compare-and-set loop. Resolves to the new record, or to undefined if `change` declines. */
   #change(
     slot: number,
-    change: (lease: LeaseRecord | undefined, askedAt: number) => LeaseRecord | undefined,
+    change: (lease: LeaseRecord | undefined, queriedAt: number) => LeaseRecord | undefined,
     mayBeLost = false,
   ): Promise<LeaseRecord | undefined> {
     const name: RecordName = { kind: 'lease', id: slot }
-    return this.#ask(async () => {
+    return this.#query(async () => {
       for (;;) {
-        const askedAt = performance.now()
-        const own = this.#own.get(slot)
-        this.#own.delete(slot)
+        const queriedAt = performance.now()
+        const own = this.#lastWritten.get(slot)
+        this.#lastWritten.delete(slot)
         const record = own ?? (await this.#driver.record(name))
-        const next = change(record && leaseIn(record), askedAt)
+        const next = change(record && parseLease(record), queriedAt)
         if (next === undefined && own === undefined) return undefined
         if (next === undefined) continue
         const set = { ...recordOf(JSON.stringify(next)), mayBeLost }
         if (!(await this.#driver.swap(name, record?.version, set))) continue
-        this.#own.set(slot, set)
+        this.#lastWritten.set(slot, set)
         return next
       }
     })
   }
 
   #stored(slot: number, key: Uint8Array): Promise<Uint8Array | undefined> {
-    return this.#ask(() => this.#contents.value(slot, key))
+    return this.#query(() => this.#contents.value(slot, key))
   }
 
   #home(): Promise<string | undefined> {
-    return this.#ask(async () => this.#driver.home?.())
+    return this.#query(async () => this.#driver.home?.())
   }
 
-  #ask<T>(ask: () => Promise<T>): Promise<T> {
-    return unlessLost(async () => {
+  #query<T>(query: () => Promise<T>): Promise<T> {
+    return retryOnLostConnection(async () => {
       const from = performance.now()
-      let isWell = false
+      let isHealthy = false
       try {
-        const answer = await ask()
-        isWell = performance.now() - from < SLOW_MS
-        return answer
+        const result = await query()
+        isHealthy = performance.now() - from < SLOW_MS
+        return result
       } finally {
-        if (!isWell) this.#troubleAt = performance.now()
+        if (!isHealthy) this.#lastFailureAt = performance.now()
       }
     })
   }
 }
 
-function recordOf(text: string): Versioned {
+function recordOf(text: string): VersionedRecord {
   return { version: randomUUID(), body: Buffer.from(text) }
 }
 
-function leaseIn({ body }: Versioned): LeaseRecord {
+function parseLease({ body }: VersionedRecord): LeaseRecord {
   return JSON.parse(utf8Of(body)) as LeaseRecord
 }

@@ -13,13 +13,13 @@ import type { CursorOptions, KeyRange, Space, StoreOp } from '../../../../ports/
 import {
   type Connect,
   type Entry,
-  type Holding,
   type Outcome,
   PAGE_BYTES,
+  type SlotContext,
   type SlotEntries,
   UNBOUNDED,
 } from '../database-store.ts'
-import type { Statement, Step } from '../recent-writes.ts'
+import type { SequencedWrite, Statement } from '../recent-writes.ts'
 import { CLEAR, PAGE, WRITE } from './scripts.ts'
 import { type Argument, Server } from './server.ts'
 import { holderKey, RedisSlots, valuesKey } from './slots.ts'
@@ -43,7 +43,7 @@ export function redisDatabase(url: string): Connect {
     return {
       slots: new RedisSlots(server),
       prepare: ({ isLax }) => checkServer(server, isLax),
-      entries: async holding => new RedisEntries(server, holding, await markOf(server, holding.lease.slot)),
+      entries: async context => new RedisEntries(server, context, await markOf(server, context.lease.slot)),
       space: { full: 'no memory left (maxmemory)', ask: () => spaceOf(server) },
       close: () => server.close(),
     }
@@ -54,20 +54,20 @@ class RedisEntries implements SlotEntries<Change> {
   readonly base: string
   readonly syncedMs: number | undefined
   readonly #server: Server
-  readonly #holding: Holding
+  readonly #context: SlotContext
   /** The KEYS of every script: the sorted set of keys, the hash of values and the holder's hash. */
   readonly #keys: readonly [string, string, string]
 
-  constructor(server: Server, holding: Holding, base: string) {
-    const { slot } = holding.lease
+  constructor(server: Server, context: SlotContext, base: string) {
+    const { slot } = context.lease
     this.#server = server
-    this.#holding = holding
+    this.#context = context
     this.#keys = [`{carillon:${slot}}:keys`, valuesKey(slot), holderKey(slot)]
     this.base = base
-    this.syncedMs = holding.options.isLax ? SYNCED_MS : undefined
+    this.syncedMs = context.options.isLax ? SYNCED_MS : undefined
   }
 
-  writing(ops: readonly StoreOp[]): Change {
+  prepareWrite(ops: readonly StoreOp[]): Change {
     const args: Argument[] = []
     const copy = copier(ops)
     for (const op of ops) {
@@ -77,23 +77,23 @@ class RedisEntries implements SlotEntries<Change> {
     return this.#changeOf(WRITE, args)
   }
 
-  clearing({ gte, lt }: KeyRange): Change {
-    return this.#changeOf(CLEAR, [including(gte), excluding(lt), CLEARED_MAX])
+  prepareClear({ gte, lt }: KeyRange): Change {
+    return this.#changeOf(CLEAR, [inclusiveBound(gte), exclusiveBound(lt), CLEARED_MAX])
   }
 
-  async carryOut(step: Step<Change>): Promise<Outcome | undefined> {
+  async execute(step: SequencedWrite<Change>): Promise<Outcome | undefined> {
     const count = await this.#server.run<number>(...this.#callOf(step))
     if (count === -1) return undefined
-    this.#server.serves()
+    this.#server.noteWriteSucceeded()
     return count < CLEARED_MAX ? 'done' : 'more'
   }
 
-  async carryOutAll(steps: readonly Step<Change>[]): Promise<boolean> {
+  async executeAll(steps: readonly SequencedWrite<Change>[]): Promise<boolean> {
     return !(await this.#server.runAll<number>(steps.map(step => this.#callOf(step)))).includes(-1)
   }
 
   mark(): Promise<string> {
-    return markOf(this.#server, this.#holding.lease.slot)
+    return markOf(this.#server, this.#context.lease.slot)
   }
 
   async values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
@@ -104,7 +104,7 @@ class RedisEntries implements SlotEntries<Change> {
   }
 
   async page({ gte, lt, reverse, values }: Required<CursorOptions>, max: number): Promise<Entry[]> {
-    const args = [including(gte), excluding(lt), max, PAGE_BYTES, reverse ? 'reverse' : '']
+    const args = [inclusiveBound(gte), exclusiveBound(lt), max, PAGE_BYTES, reverse ? 'reverse' : '']
     const page = await this.#read<Buffer>(() => this.#server.run(PAGE, this.#keys.slice(0, 2), args))
     const entries: Entry[] = []
     for (let i = 0; i < page.length; i += 2)
@@ -117,19 +117,19 @@ class RedisEntries implements SlotEntries<Change> {
 
   /** Runs a read whose response starts with the mark of the last write, and returns the remaining items. */
   #read<T extends Buffer | null>(read: () => Promise<T[]>): Promise<T[]> {
-    return this.#holding.read(async () => {
+    return this.#context.read(async () => {
       const [mark, ...found] = await read()
       return { mark: String(mark ?? ''), found }
     })
   }
 
-  #callOf({ statement, before, mark }: Step<Change>): [string, readonly string[], Argument[]] {
-    return [statement.script, this.#keys, [this.#holding.lease.epoch, before, mark, ...statement.args]]
+  #callOf({ statement, before, mark }: SequencedWrite<Change>): [string, readonly string[], Argument[]] {
+    return [statement.script, this.#keys, [this.#context.lease.epoch, before, mark, ...statement.args]]
   }
 
   #changeOf(script: string, args: readonly Argument[]): Change {
     const bytes = args.reduce<number>((sum, arg) => sum + (typeof arg === 'object' ? arg.length : 0), 0)
-    return { script, args, bytes, sync: !this.#holding.options.isLax }
+    return { script, args, bytes, sync: !this.#context.options.isLax }
   }
 }
 
@@ -158,37 +158,37 @@ async function spaceOf(server: Server): Promise<Space> {
 }
 
 async function checkServer(server: Server, isLax: boolean): Promise<void> {
-  const refuse = (why: string): never => {
+  const reject = (why: string): never => {
     throw new CarillonError('UNSUPPORTED', `The database ${server.name} could lose tasks: ${why}.`, {
       field: 'store',
     })
   }
   // This check comes first, because on some services no setting can satisfy it.
   if ((await infoOf(server, 'persistence')).get('aof_enabled') !== '1')
-    refuse(
+    reject(
       'it has no append-only file (AOF). Set appendonly to yes. If the service does not offer AOF, as with Amazon ElastiCache, ' +
         'Carillon cannot store tasks there: use a Redis with AOF, another database such as PostgreSQL, or a data directory',
     )
   const memory = await infoOf(server, 'memory')
   const policy = memory.get('maxmemory_policy') ?? 'noeviction'
   if (policy !== 'noeviction' && memory.get('maxmemory') !== '0')
-    refuse(`it evicts keys when its memory is full. Set maxmemory-policy to noeviction (it is ${policy})`)
+    reject(`it evicts keys when its memory is full. Set maxmemory-policy to noeviction (it is ${policy})`)
 
   const sync = await settingOf(server, 'appendfsync')
   if (sync === 'no')
-    refuse(`it never syncs its append-only file to disk. Set appendfsync to ${isLax ? 'everysec' : 'always'}`)
+    reject(`it never syncs its append-only file to disk. Set appendfsync to ${isLax ? 'everysec' : 'always'}`)
   if (sync === 'everysec' && !isLax)
-    refuse(
+    reject(
       `it syncs its append-only file only once a second. Set appendfsync to always (it is ${sync}), or accept the risk with durability: 'interval'`,
     )
   if ((await settingOf(server, 'no-appendfsync-on-rewrite')) === 'yes')
-    refuse('it does not sync while rewriting its append-only file. Set no-appendfsync-on-rewrite to no')
+    reject('it does not sync while rewriting its append-only file. Set no-appendfsync-on-rewrite to no')
 }
 
 /** Returns a server setting, or undefined if CONFIG is forbidden. Hosted servers are then trusted to be durable. */
 async function settingOf(server: Server, name: string): Promise<string | undefined> {
-  const answer = await server.asked<unknown>('CONFIG', ['GET', name])
-  return answer === undefined ? undefined : pairsOf(answer).get(name)
+  const response = await server.tryCommand<unknown>('CONFIG', ['GET', name])
+  return response === undefined ? undefined : pairsOf(response).get(name)
 }
 
 async function infoOf(server: Server, section: string): Promise<ReadonlyMap<string, string>> {
@@ -199,18 +199,19 @@ async function infoOf(server: Server, section: string): Promise<ReadonlyMap<stri
 }
 
 /** Converts a flat RESP2 list of names and values, or a RESP3 map, to a Map. */
-function pairsOf(answer: unknown): ReadonlyMap<string, string> {
-  if (answer instanceof Map) return new Map([...answer].map(([name, value]) => [String(name), String(value)]))
-  const list = Array.isArray(answer) ? answer : Object.entries(answer as object).flat()
+function pairsOf(response: unknown): ReadonlyMap<string, string> {
+  if (response instanceof Map)
+    return new Map([...response].map(([name, value]) => [String(name), String(value)]))
+  const list = Array.isArray(response) ? response : Object.entries(response as object).flat()
   return new Map(
     list.flatMap((name, i) => (i % 2 === 0 ? [[String(name), String(list[i + 1])] as const] : [])),
   )
 }
 
-function including(key: Uint8Array): Buffer {
+function inclusiveBound(key: Uint8Array): Buffer {
   return Buffer.concat([Buffer.from('['), key])
 }
 
-function excluding(key: Uint8Array): Buffer {
+function exclusiveBound(key: Uint8Array): Buffer {
   return Buffer.concat([Buffer.from('('), key])
 }

@@ -4,7 +4,7 @@
  */
 
 import { plainBytes } from '../../../../lib/bytes.ts'
-import type { Message, MessageBox, OutgoingMessage } from '../../../network/database/messages.ts'
+import type { Mailbox, Message, OutgoingMessage } from '../../../network/database/messages.ts'
 import type { Server } from './server.ts'
 
 /** Maximum messages per read. */
@@ -15,7 +15,7 @@ const READ_MAX = 200
  */
 const WAIT_MS = 800
 /** A stream expires this long after its last write. A node that is suspended for longer loses its connections. */
-const KEPT_MS = 30_000
+const STREAM_TTL_MS = 30_000
 
 /** KEYS: the stream. ARGV: the TTL, the sender and the message. */
 const SEND = `redis.call('xadd', KEYS[1], '*', 'from', ARGV[2], 'body', ARGV[3])
@@ -26,7 +26,7 @@ type Entry = [id: Buffer, fields: [Buffer, from: Buffer, Buffer, body: Buffer]]
 /** Entries by stream name: a list of pairs in RESP2, or a map in RESP3. */
 type Streams = Array<[Buffer, Entry[]]> | Record<string, Entry[]>
 
-export class RedisMessages implements MessageBox {
+export class RedisMessages implements Mailbox {
   readonly #server: Server
   readonly #reader: StreamReader
   readonly #box: string
@@ -40,7 +40,7 @@ export class RedisMessages implements MessageBox {
 
   async send(messages: readonly OutgoingMessage[]): Promise<void> {
     const sent = messages.map(({ to, bytes }) =>
-      this.#server.run(SEND, [streamOf(to)], [KEPT_MS, this.#box, bytes]),
+      this.#server.run(SEND, [streamOf(to)], [STREAM_TTL_MS, this.#box, bytes]),
     )
     await Promise.all(sent)
   }
@@ -95,7 +95,8 @@ class StreamReader {
     this.#streams.set(key, stream)
     // The in-flight XREAD does not include the new stream, so unblock it with an empty entry.
     const [awaited] = this.#reading?.keys ?? []
-    if (awaited !== undefined) this.#server.run(SEND, [awaited], [KEPT_MS, '', '']).catch(() => undefined)
+    if (awaited !== undefined)
+      this.#server.run(SEND, [awaited], [STREAM_TTL_MS, '', '']).catch(() => undefined)
     return stream
   }
 
@@ -119,7 +120,7 @@ class StreamReader {
   }
 
   async #read(keys: readonly string[]): Promise<void> {
-    const read = await this.#server.waiter.command<Streams | null>('XREAD', [
+    const read = await this.#server.blockingConnection.command<Streams | null>('XREAD', [
       ...['COUNT', READ_MAX, 'BLOCK', WAIT_MS],
       ...['STREAMS', ...keys, ...[...this.#streams.values()].map(({ last }) => last)],
     ])

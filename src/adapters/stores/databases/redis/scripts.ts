@@ -7,12 +7,12 @@
  */
 
 /** Checks the epoch and advances the mark. The mark is stored under the empty key, which real entries never use. */
-const NEXT = `if redis.call('hget', KEYS[3], 'epoch') ~= ARGV[1] then return -1 end
+const ADVANCE_MARK = `if redis.call('hget', KEYS[3], 'epoch') ~= ARGV[1] then return -1 end
 if (redis.call('hget', KEYS[2], '') or '') ~= ARGV[2] then return -1 end
 redis.call('hset', KEYS[2], '', ARGV[3])`
 
 /** Applies a batch. From ARGV[4], each put is 'p', key, value and each delete is 'd', key. */
-export const WRITE = `${NEXT}
+export const WRITE = `${ADVANCE_MARK}
 local i = 4
 while i <= #ARGV do
   local key = ARGV[i + 1]
@@ -29,7 +29,7 @@ return 0`
 /**
  * Clears a range. From ARGV[4]: the lower bound, the upper bound and the key limit. Returns the number of deleted keys.
  */
-export const CLEAR = `${NEXT}
+export const CLEAR = `${ADVANCE_MARK}
 local keys = redis.call('zrangebylex', KEYS[1], ARGV[4], ARGV[5], 'limit', 0, ARGV[6])
 for _, key in ipairs(keys) do
   redis.call('zrem', KEYS[1], key)
@@ -58,7 +58,7 @@ return page`
  * The prelude of the lease scripts, whose ARGV[1] is the lease duration in milliseconds. After a server restart, every
  * holder gets one lease period to reconnect.
  */
-const NOW = `local time = redis.call('time')
+const LEASE_PRELUDE = `local time = redis.call('time')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local isHeld = function(token, till)
   if not token or token == '' then return false end
@@ -73,7 +73,7 @@ end`
  * Returns false if the slot was never used. Otherwise returns whether it is held, whether it belongs to a mesh, the
  * epoch, the holder, the expiry time, the addresses, the token, the milliseconds since renewal and the metadata record.
  */
-export const LOOK = `${NOW}
+export const READ_SLOT = `${LEASE_PRELUDE}
 local held = redis.call('hmget', KEYS[1], 'epoch', 'token', 'holder', 'until', 'addresses')
 if not held[1] then return false end
 return { isHeld(held[2], held[4]) and 1 or 0, redis.call('hexists', KEYS[2], ARGV[2]), held[1], held[3], held[4], held[5], held[2],
@@ -83,7 +83,7 @@ return { isHeld(held[2], held[4]) and 1 or 0, redis.call('hexists', KEYS[2], ARG
  * Acquires a slot. KEYS: the holder's hash. ARGV: the lease duration, the token, the holder's identity, the epoch of a
  * holder known to be dead, and the addresses. Returns the new epoch, or false if the slot is held.
  */
-export const TAKE = `${NOW}
+export const TAKE = `${LEASE_PRELUDE}
 local held = redis.call('hmget', KEYS[1], 'epoch', 'token', 'until')
 if held[1] ~= ARGV[4] and isHeld(held[2], held[3]) then return false end
 redis.call('hset', KEYS[1], 'token', ARGV[2], 'holder', ARGV[3], 'until', now + ARGV[1], 'addresses', ARGV[5])
@@ -93,14 +93,14 @@ return tostring(redis.call('hincrby', KEYS[1], 'epoch', 1))`
  * Renews a lease. KEYS: the holder's hash and the hash of values. ARGV: the lease duration, the token, and 'raise' or
  * ''. Returns the epoch and the mark, or false if the slot was lost.
  */
-export const RENEW = `${NOW}
+export const RENEW = `${LEASE_PRELUDE}
 if redis.call('hget', KEYS[1], 'token') ~= ARGV[2] then return false end
 redis.call('hset', KEYS[1], 'until', now + ARGV[1])
 if ARGV[3] == 'raise' then redis.call('hincrby', KEYS[1], 'epoch', 1) end
 return { redis.call('hget', KEYS[1], 'epoch'), redis.call('hget', KEYS[2], '') or '' }`
 
 /** Updates the holder's description. KEYS: the holder's hash. ARGV: the epoch and the description as JSON. */
-export const DESCRIBE = `if redis.call('hget', KEYS[1], 'epoch') == ARGV[1] then redis.call('hset', KEYS[1], 'holder', ARGV[2]) end`
+export const UPDATE_HOLDER = `if redis.call('hget', KEYS[1], 'epoch') == ARGV[1] then redis.call('hset', KEYS[1], 'holder', ARGV[2]) end`
 
 /** Publishes the holder's addresses. KEYS: the holder's hash. ARGV: the token and the addresses. */
 export const ANNOUNCE = `if redis.call('hget', KEYS[1], 'token') == ARGV[1] then redis.call('hset', KEYS[1], 'addresses', ARGV[2]) end`

@@ -12,7 +12,7 @@ import type { RedisClientType } from 'redis'
 import { CarillonError, type ErrorCode } from '../../../../errors.ts'
 import { backoffMs, waitUntil } from '../../../../lib/try-again.ts'
 import { REAL_TIME } from '../../../system/real-time.ts'
-import { databaseName, installCommand, SilenceWatch, StartRefusal } from '../database-server.ts'
+import { DatabaseConfigError, databaseName, installCommand, StallDetector } from '../database-server.ts'
 
 export type Argument = Uint8Array | string | number
 
@@ -20,9 +20,9 @@ const CONNECT_MS = 5000
 /** How long a command waits for the client to reconnect. */
 const READY_MS = 1000
 /** Timeout for the handshake on a new connection. The client itself has none. */
-const GREETING_MS = 10_000
-const LOOK_MS = 20
-const RECONNECT = { firstMs: 50, mostMs: 1000 }
+const HANDSHAKE_TIMEOUT_MS = 10_000
+const READY_POLL_MS = 20
+const RECONNECT = { firstMs: 50, maxMs: 1000 }
 const BLOB_STRING = 36
 
 export class Server {
@@ -30,14 +30,14 @@ export class Server {
   readonly name: string
   /** Set only on the blocking connection, where it refers to the main connection. */
   readonly #main: Server | undefined
-  #waiter: Server | undefined
-  #asking: Promise<void> | undefined
+  #blockingConnection: Server | undefined
+  #pendingProbe: Promise<void> | undefined
   #client: RedisClientType
-  readonly #silence: SilenceWatch<RedisClientType>
-  #greeting: NodeJS.Timeout | undefined
+  readonly #stallDetector: StallDetector<RedisClientType>
+  #handshakeTimer: NodeJS.Timeout | undefined
   /** The last connection error. Commands report only that the client is offline. */
-  #trouble: unknown
-  #isServing = false
+  #connectionError: unknown
+  #hasWritten = false
   #isClosed = false
 
   private constructor(name: string, client: RedisClientType, main?: Server) {
@@ -45,14 +45,14 @@ export class Server {
     this.#main = main
     this.#client = client
     this.#listen(client)
-    this.#silence = new SilenceWatch({
+    this.#stallDetector = new StallDetector({
       name: this.name,
-      ask: async timeoutMs => {
-        await (this.#main ?? this).#askOnce(timeoutMs)
+      probe: async timeoutMs => {
+        await (this.#main ?? this).#sharedProbe(timeoutMs)
         // Redis runs commands sequentially, so a successful probe means that no earlier command is still running.
         return new Set()
       },
-      gaveUp: () => this.#renew(),
+      onAbandoned: () => this.#reconnect(),
     })
   }
 
@@ -88,33 +88,33 @@ export class Server {
   }
 
   /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
-  serves(): void {
-    this.#isServing = true
+  noteWriteSucceeded(): void {
+    this.#hasWritten = true
   }
 
   /** The connection for blocking commands, created on first use. */
-  get waiter(): Server {
+  get blockingConnection(): Server {
     if (this.#isClosed) return this
-    if (this.#waiter !== undefined) return this.#waiter
+    if (this.#blockingConnection !== undefined) return this.#blockingConnection
     const client = this.#client.duplicate()
-    this.#waiter = new Server(this.name, client, this)
+    this.#blockingConnection = new Server(this.name, client, this)
     client.connect().catch(() => undefined)
-    return this.#waiter
+    return this.#blockingConnection
   }
 
   /** Sends a command. Strings in the response are returned as Buffers. */
   command<T>(name: string, args: readonly Argument[]): Promise<T> {
-    return this.#carryOut([args], client =>
+    return this.#execute([args], client =>
       client.sendCommand<T>([name, ...args.map(argumentOf)], { typeMapping: { [BLOB_STRING]: Buffer } }),
     )
   }
 
   /** Like `command`, but returns undefined on an error reply. Hosted servers often forbid administrative commands. */
-  async asked<T>(name: string, args: readonly Argument[]): Promise<T | undefined> {
+  async tryCommand<T>(name: string, args: readonly Argument[]): Promise<T | undefined> {
     try {
       return await this.command<T>(name, args)
     } catch (error) {
-      if (isRefusal((error as Error).cause)) return undefined
+      if (isErrorReply((error as Error).cause)) return undefined
       throw error
     }
   }
@@ -128,7 +128,7 @@ export class Server {
   runAll<T>(
     calls: ReadonlyArray<readonly [script: string, keys: readonly string[], args: readonly Argument[]]>,
   ): Promise<T[]> {
-    return this.#carryOut(
+    return this.#execute(
       calls.map(([, , args]) => args),
       client => {
         const all = client.multi()
@@ -145,13 +145,13 @@ export class Server {
   close(): void {
     if (this.#isClosed) return
     this.#isClosed = true
-    this.#silence.stop()
-    clearTimeout(this.#greeting)
+    this.#stallDetector.stop()
+    clearTimeout(this.#handshakeTimer)
     this.#client.destroy()
-    this.#waiter?.close()
+    this.#blockingConnection?.close()
   }
 
-  async #carryOut<T>(
+  async #execute<T>(
     sent: ReadonlyArray<readonly Argument[]>,
     work: (client: RedisClientType) => Promise<T>,
   ): Promise<T> {
@@ -161,9 +161,9 @@ export class Server {
     if (!this.#client.isReady) await this.#ready()
     const client = this.#client
     try {
-      return await this.#silence.answered(work(client), { connection: () => client, bytes })
+      return await this.#stallDetector.track(work(client), { connection: () => client, bytes })
     } catch (error) {
-      if (isDemoted(error) && client === this.#client) this.#renew()
+      if (isDemoted(error) && client === this.#client) this.#reconnect()
       throw this.#translate(error)
     }
   }
@@ -171,27 +171,27 @@ export class Server {
   /** Waits until the client is connected, or for READY_MS at most. */
   async #ready(): Promise<void> {
     const isReady = (): boolean => this.#client.isReady || this.#isClosed
-    await waitUntil(REAL_TIME, isReady, { pauseMs: LOOK_MS, forMs: READY_MS })
+    await waitUntil(REAL_TIME, isReady, { pauseMs: READY_POLL_MS, forMs: READY_MS })
   }
 
   #listen(client: RedisClientType): void {
     client.on('error', error => {
-      if (client === this.#client) this.#trouble = error
+      if (client === this.#client) this.#connectionError = error
     })
     client.on('ready', () => {
-      this.#trouble = undefined
+      this.#connectionError = undefined
     })
     client.on('connect', () => {
-      clearTimeout(this.#greeting)
-      this.#greeting = setTimeout(() => {
-        if (this.#client === client && !client.isReady) this.#renew()
-      }, GREETING_MS)
-      this.#greeting.unref()
+      clearTimeout(this.#handshakeTimer)
+      this.#handshakeTimer = setTimeout(() => {
+        if (this.#client === client && !client.isReady) this.#reconnect()
+      }, HANDSHAKE_TIMEOUT_MS)
+      this.#handshakeTimer.unref()
     })
   }
 
   /** Replaces the connection. In-flight commands fail. */
-  #renew(): void {
+  #reconnect(): void {
     if (this.#isClosed) return
     const old = this.#client
     this.#client = old.duplicate()
@@ -200,14 +200,14 @@ export class Server {
     this.#client.connect().catch(() => undefined)
   }
 
-  #askOnce(timeoutMs: number): Promise<void> {
-    this.#asking ??= this.#ask(timeoutMs).finally(() => {
-      this.#asking = undefined
+  #sharedProbe(timeoutMs: number): Promise<void> {
+    this.#pendingProbe ??= this.#probe(timeoutMs).finally(() => {
+      this.#pendingProbe = undefined
     })
-    return this.#asking
+    return this.#pendingProbe
   }
 
-  async #ask(timeoutMs: number): Promise<void> {
+  async #probe(timeoutMs: number): Promise<void> {
     const client = this.#client.duplicate({ disableOfflineQueue: false })
     const { promise, reject } = Promise.withResolvers<never>()
     client.on('error', reject)
@@ -215,7 +215,7 @@ export class Server {
     try {
       await Promise.race([client.connect().then(() => client.ping()), promise])
     } catch (error) {
-      if (!isRefusal(error)) throw error
+      if (!isErrorReply(error)) throw error
     } finally {
       clearTimeout(timer)
       client.destroy()
@@ -224,8 +224,8 @@ export class Server {
 
   #translate(failure: unknown): CarillonError {
     if (failure instanceof CarillonError) return failure
-    const error = isRefusal(failure) ? failure : (this.#trouble ?? failure)
-    if (isRefusal(error)) return serverError(error, this.name, this.#isServing)
+    const error = isErrorReply(failure) ? failure : (this.#connectionError ?? failure)
+    if (isErrorReply(error)) return serverError(error, this.name, this.#hasWritten)
     // Any other error comes from the client and means a lost connection or a timeout.
     const message = error instanceof Error ? error.message : String(error)
     return new CarillonError('STORE_UNREACHABLE', `Storage error at ${this.name}: ${message}`, {
@@ -246,7 +246,7 @@ function argumentOf(value: Argument): string | Buffer {
 const FULL = /\bOOM\b|out of memory|no space left|\bMISCONF\b/i
 
 /** Configuration errors that fail startup: a wrong password, a missing permission or an unsupported server setting. */
-const SETTINGS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode]> = [
+const CONFIG_ERRORS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode]> = [
   [/\b(?:NOAUTH|WRONGPASS)\b/, 'STORE_UNREACHABLE'],
   [
     /\b(?:NOPERM|NOPROTO|MOVED|CROSSSLOT|WRONGTYPE|AUTH)\b|invalid password|unknown command|permission|can't run this command|DB index|cluster mode/,
@@ -258,13 +258,13 @@ const SETTINGS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode]> = [
  * Converts an error reply from Redis, a compatible server or a proxy to a CarillonError (see
  * adapters/stores/databases/database-server.ts). `hasWritten` is true after the first successful write.
  */
-export function serverError(refusal: Error, name: string, isServing: boolean): CarillonError {
-  const { message } = refusal
+export function serverError(errorReply: Error, name: string, hasWritten: boolean): CarillonError {
+  const { message } = errorReply
   const text = `Storage error at ${name}: ${message}`
-  const options = { cause: refusal }
+  const options = { cause: errorReply }
   if (FULL.test(message)) return new CarillonError('STORE_FULL', text, options)
-  const setting = isServing ? undefined : SETTINGS.find(([words]) => words.test(message))
-  if (setting !== undefined) return new StartRefusal(setting[1], text + adviceFor(message), options)
+  const setting = hasWritten ? undefined : CONFIG_ERRORS.find(([words]) => words.test(message))
+  if (setting !== undefined) return new DatabaseConfigError(setting[1], text + adviceFor(message), options)
   return new CarillonError('STORE_UNREACHABLE', text, options)
 }
 
@@ -283,7 +283,7 @@ function adviceFor(rejection: string): string {
 }
 
 /** Recognizes a server's error reply by its uppercase code, because not all client versions export the error class. */
-function isRefusal(error: unknown): error is Error {
+function isErrorReply(error: unknown): error is Error {
   return error instanceof Error && /^[A-Z]+ /.test(error.message)
 }
 

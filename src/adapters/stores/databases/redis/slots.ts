@@ -4,22 +4,22 @@
  */
 
 import { META_KEY } from '../../../../engine/store/keys.ts'
-import { storeIn } from '../../../../engine/store/meta.ts'
+import { readStoreIds } from '../../../../engine/store/meta.ts'
 import { plainBytes } from '../../../../lib/bytes.ts'
 import { MESH_KEY } from '../../../../protocols/membership/persistence.ts'
-import type { MessageBox } from '../../../network/database/messages.ts'
-import type { Holder } from '../../../system/process-identity.ts'
+import type { Mailbox } from '../../../network/database/messages.ts'
+import type { SlotHolder } from '../../../system/process-identity.ts'
 import {
   type DatabaseSlots,
   type HeldSlot,
-  isOfCopy,
+  isMarkedAsCopy,
   type KnownSlot,
   LEASE_MS,
   type Renewal,
-  type Taker,
+  type SlotClaim,
 } from '../slots.ts'
 import { RedisMessages } from './messages.ts'
-import { ANNOUNCE, DESCRIBE, LOOK, RELEASE, RENEW, TAKE } from './scripts.ts'
+import { ANNOUNCE, READ_SLOT, RELEASE, RENEW, TAKE, UPDATE_HOLDER } from './scripts.ts'
 import type { Server } from './server.ts'
 
 /** Number of slots read per round trip. */
@@ -27,7 +27,7 @@ const PAGE = 4
 const ACCESS = '{carillon:mesh}:access'
 const AWAITED = '{carillon:mesh}:awaited'
 
-type Looked = [
+type SlotReply = [
   isHeld: 0 | 1,
   isOfMesh: 0 | 1,
   epoch: Buffer,
@@ -51,21 +51,21 @@ export class RedisSlots implements DatabaseSlots {
   }
 
   async held(count: number): Promise<HeldSlot[]> {
-    return (await this.#look(count)).flatMap((looked, at) => heldIn(looked, at + 1) ?? [])
+    return (await this.#readSlots(count)).flatMap((reply, at) => toHeldSlot(reply, at + 1) ?? [])
   }
 
   async all(): Promise<KnownSlot[]> {
-    return (await this.#look(Number.POSITIVE_INFINITY)).map((looked, at) => {
-      const [, , epoch, holder] = looked
-      const meta = looked[8]
-      const ids = meta === null ? { store: undefined } : storeIn(plainBytes(meta))
-      const held = heldIn(looked, at + 1)
-      const isAwaited = held === undefined && (JSON.parse(String(holder)) as Holder).isAskedFor === true
+    return (await this.#readSlots(Number.POSITIVE_INFINITY)).map((reply, at) => {
+      const [, , epoch, holder] = reply
+      const meta = reply[8]
+      const ids = meta === null ? { store: undefined } : readStoreIds(plainBytes(meta))
+      const held = toHeldSlot(reply, at + 1)
+      const isAwaited = held === undefined && (JSON.parse(String(holder)) as SlotHolder).isAskedFor === true
       return { slot: at + 1, epoch: String(epoch), ...ids, held, isAwaited }
     })
   }
 
-  async take(slot: number, { token, holder, dead, asMesh }: Taker): Promise<string | undefined> {
+  async take(slot: number, { token, holder, dead, asMesh }: SlotClaim): Promise<string | undefined> {
     const epoch = await this.#server.run<Buffer | null>(
       TAKE,
       [holderKey(slot)],
@@ -87,25 +87,25 @@ export class RedisSlots implements DatabaseSlots {
     await this.#server.run(RELEASE, [holderKey(slot)], [token])
   }
 
-  async askFor({ slot, epoch, holder }: HeldSlot): Promise<void> {
-    const asked = JSON.stringify({ ...holder, isAskedFor: true })
-    await this.#server.run(DESCRIBE, [holderKey(slot)], [epoch, asked])
+  async requestHandover({ slot, epoch, holder }: HeldSlot): Promise<void> {
+    const updatedHolder = JSON.stringify({ ...holder, isAskedFor: true })
+    await this.#server.run(UPDATE_HOLDER, [holderKey(slot)], [epoch, updatedHolder])
   }
 
   async announce(slot: number, token: string, addresses: readonly string[]): Promise<void> {
     await this.#server.run(ANNOUNCE, [holderKey(slot)], [token, JSON.stringify(addresses)])
   }
 
-  async isFounded(slots: 'all' | 'held'): Promise<boolean> {
-    const all = await this.#look(Number.POSITIVE_INFINITY)
+  async isBootstrapped(slots: 'all' | 'held'): Promise<boolean> {
+    const all = await this.#readSlots(Number.POSITIVE_INFINITY)
     return all.some(([isHeld, isOfMesh]) => isOfMesh === 1 && (slots === 'all' || isHeld === 1))
   }
 
-  async awaitMesh(): Promise<void> {
+  async announceWaiting(): Promise<void> {
     await this.#server.command('SET', [AWAITED, 1, 'PX', LEASE_MS])
   }
 
-  async isMeshAwaited(): Promise<boolean> {
+  async hasWaitingNodes(): Promise<boolean> {
     return (await this.#server.command('EXISTS', [AWAITED])) === 1
   }
 
@@ -116,15 +116,15 @@ export class RedisSlots implements DatabaseSlots {
 
   /** Redis has no identity that reveals a copy, so the operator must mark one (see docs/databases/redis.md). */
   async isCopy(): Promise<boolean> {
-    const kept = await this.access()
-    return kept !== undefined && isOfCopy(kept)
+    const stored = await this.access()
+    return stored !== undefined && isMarkedAsCopy(stored)
   }
 
-  async keepAccess(access: string): Promise<void> {
+  async saveAccess(access: string): Promise<void> {
     await this.#server.command('SET', [ACCESS, access, 'NX'])
   }
 
-  async messages(token: string): Promise<MessageBox> {
+  async messages(token: string): Promise<Mailbox> {
     return new RedisMessages(this.#server, token)
   }
 
@@ -139,29 +139,29 @@ export class RedisSlots implements DatabaseSlots {
   }
 
   /** All slots that were ever taken, up to `count`. */
-  async #look(count: number): Promise<Looked[]> {
-    const all: Looked[] = []
+  async #readSlots(count: number): Promise<SlotReply[]> {
+    const all: SlotReply[] = []
     for (;;) {
       const page = Array.from({ length: Math.min(PAGE, count - all.length) }, (_, at) => all.length + at + 1)
-      const looked = await Promise.all(
+      const reply = await Promise.all(
         page.map(slot =>
-          this.#server.run<Looked | null>(
-            LOOK,
+          this.#server.run<SlotReply | null>(
+            READ_SLOT,
             [holderKey(slot), valuesKey(slot)],
             [LEASE_MS, MESH_KEY, META_KEY],
           ),
         ),
       )
-      const there = looked.indexOf(null)
-      all.push(...(looked.slice(0, there === -1 ? undefined : there) as Looked[]))
-      if (there !== -1 || all.length === count) return all
+      const firstMissing = reply.indexOf(null)
+      all.push(...(reply.slice(0, firstMissing === -1 ? undefined : firstMissing) as SlotReply[]))
+      if (firstMissing !== -1 || all.length === count) return all
     }
   }
 }
 
 /** Returns undefined if the slot was released. */
-function heldIn(
-  [isHeld, , epoch, holder, until, addresses, token, silentMs]: Looked,
+function toHeldSlot(
+  [isHeld, , epoch, holder, until, addresses, token, silentMs]: SlotReply,
   slot: number,
 ): HeldSlot | undefined {
   if (token.length === 0) return undefined
@@ -169,7 +169,7 @@ function heldIn(
     slot,
     epoch: String(epoch),
     token: String(token),
-    holder: JSON.parse(String(holder)) as Holder,
+    holder: JSON.parse(String(holder)) as SlotHolder,
     until: String(until),
     silentMs,
     isOver: isHeld === 0,

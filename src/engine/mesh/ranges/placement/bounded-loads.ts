@@ -17,13 +17,13 @@
 export const EPSILON = 1 / 4
 
 /** 1 + EPSILON as a fraction of integers. */
-const BOUND_OVER = 5
-const BOUND_UNDER = 4
+const BOUND_NUMERATOR = 5
+const BOUND_DENOMINATOR = 4
 
 /** The fixed-point value of one replica. */
 const UNIT = 65_536
 
-export interface ZonePlaces {
+export interface ZoneQuotas {
   /** The zone of each member. */
   readonly zoneOf: Int32Array
   /** The number of replicas that each zone is guaranteed in every replica set. */
@@ -38,7 +38,7 @@ export interface ZonePlaces {
  * Divides a replica set among zones round-robin. Two zones differ by at most one replica, unless the smaller zone has
  * run out of members. A node without a zone counts as its own zone.
  */
-export function zonesOf(zoneNames: readonly string[], places: number): ZonePlaces {
+export function zonesOf(zoneNames: readonly string[], replicaCount: number): ZoneQuotas {
   const numbers = new Map<string, number>()
   const zoneOf = Int32Array.from(zoneNames, name => {
     const number = numbers.get(name) ?? numbers.size
@@ -49,21 +49,21 @@ export function zonesOf(zoneNames: readonly string[], places: number): ZonePlace
   for (const zone of zoneOf) sizes[zone]!++
   const placesAfter = (turns: number) => sizes.reduce((sum, size) => sum + Math.min(size, turns), 0)
   let turns = 0
-  while (turns < places && placesAfter(turns + 1) <= places) turns++
+  while (turns < replicaCount && placesAfter(turns + 1) <= replicaCount) turns++
   return {
     zoneOf,
     base: sizes.map(size => Math.min(size, turns)),
     mayHaveMore: Array.from(sizes, size => size > turns),
-    extra: places - placesAfter(turns),
+    extra: replicaCount - placesAfter(turns),
   }
 }
 
 /** Returns the maximum number of replicas for each member. */
-export function placeBounds(
+export function replicaBounds(
   weights: readonly number[],
-  zones: ZonePlaces,
+  zones: ZoneQuotas,
   ranges: number,
-  places: number,
+  replicaCount: number,
 ): Int32Array {
   const membersOf: number[][] = Array.from(zones.base, () => [])
   zones.zoneOf.forEach((zone, member) => {
@@ -74,7 +74,7 @@ export function placeBounds(
     membersOf.map(members => members.reduce((sum, member) => sum + (weights[member] as number), 0)),
     Array.from(zones.base, base => base * lists),
     Array.from(zones.base, (base, zone) => (base + (zones.mayHaveMore[zone] ? 1 : 0)) * lists),
-    places * lists,
+    replicaCount * lists,
   )
   const bounds = new Int32Array(weights.length)
   membersOf.forEach((members, zone) => {
@@ -104,7 +104,7 @@ export function ownerBounds(weights: readonly number[], ranges: number): Int32Ar
 }
 
 function boundOf(share: number, ranges: number): number {
-  return Math.min(ranges, Math.ceil((share * BOUND_OVER) / (BOUND_UNDER * UNIT)))
+  return Math.min(ranges, Math.ceil((share * BOUND_NUMERATOR) / (BOUND_DENOMINATOR * UNIT)))
 }
 
 /**
@@ -117,19 +117,19 @@ function sharesOf(
   ceilings: readonly number[],
   total: number,
 ): number[] {
-  const held = (level: number, i: number): number => {
+  const shareAt = (level: number, i: number): number => {
     const weight = weights[i] as number
     const ceiling = ceilings[i] as number
     // Compare by division, because the product could exceed the safe integer range.
     return level >= ceiling / weight ? ceiling : Math.max(floors[i] as number, level * weight)
   }
-  const heldByAll = (level: number) => weights.reduce((sum, _, i) => sum + held(level, i), 0)
+  const totalAt = (level: number) => weights.reduce((sum, _, i) => sum + shareAt(level, i), 0)
   let low = 0
   let high = ceilings.reduce((most, ceiling) => Math.max(most, ceiling), 0)
   while (low < high) {
     const level = low + Math.ceil((high - low) / 2)
-    if (heldByAll(level) <= total) low = level
+    if (totalAt(level) <= total) low = level
     else high = level - 1
   }
-  return weights.map((_, i) => held(low, i))
+  return weights.map((_, i) => shareAt(low, i))
 }

@@ -40,8 +40,8 @@ export class Ring {
     this.size = stores.length
     this.#seenIn = new Int32Array(stores.length)
     const hashes = stores.map(({ store }) => hash64(store))
-    const weightOfAll = stores.reduce((sum, { weight }) => sum + weight, 0)
-    const counts = stores.map(({ weight }, i) => virtualNodes(weight, weightOfAll, (hashes[i] as Hash64).hi))
+    const totalWeight = stores.reduce((sum, { weight }) => sum + weight, 0)
+    const counts = stores.map(({ weight }, i) => virtualNodes(weight, totalWeight, (hashes[i] as Hash64).hi))
     const total = counts.reduce((sum, count) => sum + count, 0)
     const places = new Uint32Array(total)
     const members = new Int32Array(total)
@@ -52,13 +52,13 @@ export class Ring {
         members[at] = member
       }
     })
-    const sorted = sortedByPlace(places, members)
+    const sorted = sortByPosition(places, members)
     this.#members = sorted.members
     this.#starts = startsOf(sorted.places, ranges)
   }
 
   /** Visits each member once, clockwise from the range's position, until `visit` returns true. Not reentrant. */
-  walk(range: number, take: (member: number) => boolean): void {
+  walk(range: number, visit: (member: number) => boolean): void {
     const members = this.#members
     const total = members.length
     const walk = ++this.#walk
@@ -70,7 +70,7 @@ export class Ring {
       if (this.#seenIn[member] === walk) continue
       this.#seenIn[member] = walk
       left--
-      if (take(member)) return
+      if (visit(member)) return
     }
     invariant(left === 0, 'each member stands on the ring')
   }
@@ -80,16 +80,16 @@ export class Ring {
  * Returns a member's number of virtual nodes. Above the cap, `hash` staggers the rounding, so that members of equal
  * weight do not all lose a virtual node on the same join.
  */
-export function virtualNodes(weight: number, weightOfAll: number, hash: number): number {
+export function virtualNodes(weight: number, totalWeight: number, hash: number): number {
   const wanted = weight * VIRTUAL_NODES
-  if (weightOfAll * VIRTUAL_NODES <= TOTAL_MAX) return wanted
-  const turn = Math.floor(((hash >>> 16) * weightOfAll) / 65_536)
-  const scaled = weight * TOTAL_MAX + turn
-  return Math.max(1, (scaled - (scaled % weightOfAll)) / weightOfAll)
+  if (totalWeight * VIRTUAL_NODES <= TOTAL_MAX) return wanted
+  const roundingOffset = Math.floor(((hash >>> 16) * totalWeight) / 65_536)
+  const scaled = weight * TOTAL_MAX + roundingOffset
+  return Math.max(1, (scaled - (scaled % totalWeight)) / totalWeight)
 }
 
 /** A stable bucket sort by ring position, with about one virtual node per bucket. */
-function sortedByPlace(
+function sortByPosition(
   places: Uint32Array,
   members: Int32Array,
 ): { places: Uint32Array; members: Int32Array } {

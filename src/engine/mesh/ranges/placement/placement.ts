@@ -14,13 +14,13 @@
 
 import { invariant } from '../../../../errors.ts'
 import { RANGES_MAX } from '../../../../lib/hash.ts'
-import { ownerBounds, placeBounds, type ZonePlaces, zonesOf } from './bounded-loads.ts'
+import { ownerBounds, replicaBounds, type ZoneQuotas, zonesOf } from './bounded-loads.ts'
 import { Ring } from './hash-ring.ts'
-import { listsOf, ownersOf } from './replica-lists.ts'
+import { chooseOwners, chooseReplicas } from './replica-lists.ts'
 
 const WEIGHT_MAX = 100
 
-export interface RingStore {
+export interface RingMember {
   /** The member's unique ID, as 32 hex digits. */
   readonly store: string
   readonly node: string
@@ -45,25 +45,25 @@ export interface PlacementOptions {
 interface Move {
   readonly range: number
   /** The members added to the replica set. */
-  readonly joined: readonly RingStore[]
+  readonly joined: readonly RingMember[]
   /** The members removed from the replica set. */
-  readonly left: readonly RingStore[]
-  readonly ownerBefore: RingStore | undefined
-  readonly owner: RingStore | undefined
+  readonly left: readonly RingMember[]
+  readonly ownerBefore: RingMember | undefined
+  readonly owner: RingMember | undefined
 }
 
 export class Placement {
   /** All members of the roster, sorted by ID. */
-  readonly stores: readonly RingStore[]
+  readonly stores: readonly RingMember[]
   readonly options: PlacementOptions
   /** The write quorum (W): a majority of min(R, roster size). The roster includes `away` and `gone` members. */
   readonly quorum: number
   /** The size of a replica set without temporary replicas: min(R, members that are not `gone`). */
-  readonly places: number
-  readonly #lists: readonly (readonly RingStore[])[]
+  readonly replicaCount: number
+  readonly #lists: readonly (readonly RingMember[])[]
   #rangesByStore: ReadonlyMap<string, readonly number[]> | undefined
 
-  constructor(stores: readonly RingStore[], options: PlacementOptions) {
+  constructor(stores: readonly RingMember[], options: PlacementOptions) {
     const { ranges, replicas } = options
     invariant(
       Number.isInteger(Math.log2(ranges)) && ranges >= 1 && ranges <= RANGES_MAX,
@@ -82,12 +82,12 @@ export class Placement {
     this.options = options
     this.quorum = Math.floor(Math.min(replicas, stores.length) / 2) + 1
     const members = this.stores.filter(({ state }) => state !== 'gone')
-    this.places = Math.min(replicas, members.length)
-    this.#lists = listsFor(members, options, this.places, this.quorum)
+    this.replicaCount = Math.min(replicas, members.length)
+    this.#lists = buildReplicaSets(members, options, this.replicaCount, this.quorum)
   }
 
   /** Returns the range's replica set, with the preferred owner first and temporary replicas last. */
-  list(range: number): readonly RingStore[] {
+  list(range: number): readonly RingMember[] {
     const list = this.#lists[range]
     if (list === undefined) invariant(false, `range ${range} is one of ${this.options.ranges}`)
     return list
@@ -96,8 +96,8 @@ export class Placement {
   /** Returns the first replica that is live and ready, or undefined if there is none. */
   owner(
     range: number,
-    isReady: (store: RingStore, range: number) => boolean = () => true,
-  ): RingStore | undefined {
+    isReady: (store: RingMember, range: number) => boolean = () => true,
+  ): RingMember | undefined {
     return this.list(range).find(store => store.state === 'live' && isReady(store, range))
   }
 
@@ -137,39 +137,39 @@ export class Placement {
 }
 
 /** Compares by code unit, because locale order can differ between nodes. */
-function byId(a: RingStore, b: RingStore): number {
+function byId(a: RingMember, b: RingMember): number {
   if (a.store === b.store) return 0
   return a.store < b.store ? -1 : 1
 }
 
-function listsFor(
-  members: readonly RingStore[],
+function buildReplicaSets(
+  members: readonly RingMember[],
   { ranges, ownership, isKeptOnce }: PlacementOptions,
-  places: number,
+  replicaCount: number,
   quorum: number,
-): (readonly RingStore[])[] {
+): (readonly RingMember[])[] {
   if (members.length === 0) return new Array(ranges).fill([])
   const weights = members.map(({ weight }) => weight)
-  const zones = zonesOf(members.map(zoneName), places)
+  const zones = zonesOf(members.map(zoneName), replicaCount)
   const single = ownership === 'single'
   const tables = single ? 1 : ranges
   const ring = new Ring(members, tables)
-  const bounds = single ? undefined : placeBounds(weights, zones, ranges, places)
-  const numbers = listsOf(ring, zones, tables, places, bounds)
-  const owners = single ? numbers.subarray(0, 1) : ownersOf(numbers, ranges, ownerBounds(weights, ranges))
+  const bounds = single ? undefined : replicaBounds(weights, zones, ranges, replicaCount)
+  const numbers = chooseReplicas(ring, zones, tables, replicaCount, bounds)
+  const owners = single ? numbers.subarray(0, 1) : chooseOwners(numbers, ranges, ownerBounds(weights, ranges))
   const isLive = members.map(({ state }) => state === 'live')
-  const lists: (readonly RingStore[])[] = []
+  const lists: (readonly RingMember[])[] = []
   for (let range = 0; range < tables; range++) {
-    const inWalkOrder = numbers.subarray(range * places, (range + 1) * places)
-    const list = inOrder(inWalkOrder, owners[range] as number, zones)
-    if (isKeptOnce !== true) addStandIns(list, range, ring, isLive, quorum)
-    lists.push(list.map(member => members[member] as RingStore))
+    const inWalkOrder = numbers.subarray(range * replicaCount, (range + 1) * replicaCount)
+    const list = orderReplicas(inWalkOrder, owners[range] as number, zones)
+    if (isKeptOnce !== true) addTemporaryReplicas(list, range, ring, isLive, quorum)
+    lists.push(list.map(member => members[member] as RingMember))
   }
   return single ? new Array(ranges).fill(lists[0]) : lists
 }
 
 /** The prefixes keep zone names and node IDs from colliding. */
-function zoneName({ zone, node }: RingStore): string {
+function zoneName({ zone, node }: RingMember): string {
   return zone === '' ? `node ${node}` : `zone ${zone}`
 }
 
@@ -177,7 +177,7 @@ function zoneName({ zone, node }: RingStore): string {
  * Puts the owner first and the other replicas in ring order, with one replica of every zone before the second of any
  * zone.
  */
-function inOrder(members: Int32Array, owner: number, { zoneOf }: ZonePlaces): number[] {
+function orderReplicas(members: Int32Array, owner: number, { zoneOf }: ZoneQuotas): number[] {
   const list = [owner]
   for (const member of members) if (member !== owner) list.push(member)
   const turnOf = (member: number, at: number) => {
@@ -193,7 +193,7 @@ function inOrder(members: Int32Array, owner: number, { zoneOf }: ZonePlaces): nu
     .map(({ member }) => member)
 }
 
-function addStandIns(
+function addTemporaryReplicas(
   list: number[],
   range: number,
   ring: Ring,

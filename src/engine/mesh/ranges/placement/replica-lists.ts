@@ -7,28 +7,34 @@
  */
 
 import { invariant } from '../../../../errors.ts'
-import type { ZonePlaces } from './bounded-loads.ts'
+import type { ZoneQuotas } from './bounded-loads.ts'
 import type { Ring } from './hash-ring.ts'
 
 /** The number of swap chains to try before a member may exceed its bound. */
-const WAYS_MAX = 16
+const SWAP_CHAINS_MAX = 16
 
 /** Returns `replicaCount` members per range, in ring order. Without `bounds`, member load is not limited. */
-export function listsOf(
+export function chooseReplicas(
   ring: Ring,
-  zones: ZonePlaces,
+  zones: ZoneQuotas,
   ranges: number,
-  places: number,
+  replicaCount: number,
   bounds?: Int32Array | undefined,
 ): Int32Array {
-  return new Lists(ring, zones, ranges, places, bounds ?? new Int32Array(ring.size).fill(ranges)).build()
+  return new ReplicaSetBuilder(
+    ring,
+    zones,
+    ranges,
+    replicaCount,
+    bounds ?? new Int32Array(ring.size).fill(ranges),
+  ).build()
 }
 
-class Lists {
+class ReplicaSetBuilder {
   readonly #ring: Ring
-  readonly #zones: ZonePlaces
+  readonly #zones: ZoneQuotas
   readonly #ranges: number
-  readonly #places: number
+  readonly #replicaCount: number
   readonly #bounds: Int32Array
   readonly #loads: Int32Array
   /** All replica sets in one flat array, with `#replicaCount` entries per range. */
@@ -41,23 +47,23 @@ class Lists {
   /** Ranges whose lists are no longer in ring order. */
   readonly #unsorted = new Set<number>()
 
-  constructor(ring: Ring, zones: ZonePlaces, ranges: number, places: number, bounds: Int32Array) {
+  constructor(ring: Ring, zones: ZoneQuotas, ranges: number, replicaCount: number, bounds: Int32Array) {
     this.#ring = ring
     this.#zones = zones
     this.#ranges = ranges
-    this.#places = places
+    this.#replicaCount = replicaCount
     this.#bounds = bounds
     this.#loads = new Int32Array(ring.size)
-    this.#members = new Int32Array(ranges * places)
+    this.#members = new Int32Array(ranges * replicaCount)
     this.#lengths = new Int32Array(ranges)
     this.#inZone = new Int32Array(zones.base.length)
   }
 
   build(): Int32Array {
     for (let range = 0; range < this.#ranges; range++) {
-      this.#lookAt(range)
+      this.#recountZones(range)
       this.#fill(range)
-      while (this.#length(range) < this.#places) this.#fillByForce(range)
+      while (this.#length(range) < this.#replicaCount) this.#fillByForce(range)
     }
     this.#sort()
     return this.#members
@@ -65,47 +71,47 @@ class Lists {
 
   #fill(range: number): void {
     this.#ring.walk(range, member => {
-      if (this.#hasRoom(member) && this.#zoneHasTurn(member)) this.#add(range, member)
-      return this.#length(range) === this.#places
+      if (this.#hasRoom(member) && this.#zoneHasRoom(member)) this.#add(range, member)
+      return this.#length(range) === this.#replicaCount
     })
   }
 
   /** Adds one replica, making room by swaps in earlier lists. Falls back to the least overloaded member. */
   #fillByForce(range: number): void {
     this.#unsorted.add(range)
-    for (let ways = 0; ways < WAYS_MAX; ways++) {
-      this.#lookAt(range)
-      const wanted = this.#wanted(range)
+    for (let chains = 0; chains < SWAP_CHAINS_MAX; chains++) {
+      this.#recountZones(range)
+      const wanted = this.#candidates(range)
       const free = wanted.find(member => this.#hasRoom(member))
       if (free !== undefined) {
         this.#add(range, free)
         return
       }
-      const way = swapsFor({
+      const chain = findSwapChain({
         size: this.#ring.size,
         wanted,
         hasRoom: member => this.#hasRoom(member),
         replacements: member => this.#replacements(member),
       })
-      if (way === undefined) break
+      if (chain === undefined) break
       // A swap can prevent a later one in the same list; the earlier ones remain valid.
-      for (const swap of way) if (!this.#made(swap)) break
+      for (const swap of chain) if (!this.#trySwap(swap)) break
     }
-    this.#lookAt(range)
-    const above = (member: number) => (this.#loads[member] as number) - (this.#bounds[member] as number)
-    const [first, ...others] = this.#wanted(range)
+    this.#recountZones(range)
+    const overload = (member: number) => (this.#loads[member] as number) - (this.#bounds[member] as number)
+    const [first, ...others] = this.#candidates(range)
     invariant(first !== undefined, 'a list that is not full lacks someone')
     this.#add(
       range,
-      others.reduce((least, member) => (above(member) < above(least) ? member : least), first),
+      others.reduce((least, member) => (overload(member) < overload(least) ? member : least), first),
     )
   }
 
   /** Returns the members that the list could still take, in ring order. */
-  #wanted(range: number): number[] {
+  #candidates(range: number): number[] {
     const wanted: number[] = []
     this.#ring.walk(range, member => {
-      if (!this.#has(range, member) && this.#zoneHasTurn(member)) wanted.push(member)
+      if (!this.#has(range, member) && this.#zoneHasRoom(member)) wanted.push(member)
       return false
     })
     return wanted
@@ -129,9 +135,9 @@ class Lists {
     return spare && this.#countIn(range, to) === base[to] && mayHaveMore[to] === true
   }
 
-  #made({ range, member, by }: Swap): boolean {
+  #trySwap({ range, member, by }: Swap): boolean {
     if (!this.#has(range, member) || !this.#mayReplace(range, member, by) || !this.#hasRoom(by)) return false
-    const at = this.#members.indexOf(member, range * this.#places)
+    const at = this.#members.indexOf(member, range * this.#replicaCount)
     this.#members[at] = by
     this.#loads[member]!--
     this.#loads[by]!++
@@ -153,7 +159,7 @@ class Lists {
   }
 
   /** Recomputes the zone counts for a range's list. */
-  #lookAt(range: number): void {
+  #recountZones(range: number): void {
     this.#inZone.fill(0)
     this.#extraLeft = this.#zones.extra
     for (let i = 0; i < this.#length(range); i++) this.#count(this.#at(range, i))
@@ -171,21 +177,24 @@ class Lists {
     return count
   }
 
-  #zoneHasTurn(member: number): boolean {
+  #zoneHasRoom(member: number): boolean {
     const zone = this.#zoneOf(member)
     const [has, base] = [this.#inZone[zone] as number, this.#zones.base[zone] as number]
     return has < base || (has === base && this.#extraLeft > 0)
   }
 
   #add(range: number, member: number): void {
-    this.#members[range * this.#places + this.#length(range)] = member
+    this.#members[range * this.#replicaCount + this.#length(range)] = member
     this.#lengths[range]!++
     this.#loads[member]!++
     this.#count(member)
   }
 
   #list(range: number): Int32Array {
-    return this.#members.subarray(range * this.#places, range * this.#places + this.#length(range))
+    return this.#members.subarray(
+      range * this.#replicaCount,
+      range * this.#replicaCount + this.#length(range),
+    )
   }
 
   #has(range: number, member: number): boolean {
@@ -202,7 +211,7 @@ class Lists {
   }
 
   #at(range: number, i: number): number {
-    return this.#members[range * this.#places + i] as number
+    return this.#members[range * this.#replicaCount + i] as number
   }
 
   #length(range: number): number {
@@ -219,29 +228,29 @@ class Lists {
  * Picks each range's owner from its replicas. An owner exceeds its bound only if weights and zones leave no swap that
  * avoids it.
  */
-export function ownersOf(lists: Int32Array, ranges: number, bounds: Int32Array): Int32Array {
-  const places = lists.length / ranges
+export function chooseOwners(lists: Int32Array, ranges: number, bounds: Int32Array): Int32Array {
+  const replicaCount = lists.length / ranges
   const owners = new Int32Array(ranges).fill(-1)
   const loads = new Int32Array(bounds.length)
   const hasRoom = (member: number) => (loads[member] as number) < (bounds[member] as number)
-  const listOf = (range: number) => lists.subarray(range * places, (range + 1) * places)
+  const listOf = (range: number) => lists.subarray(range * replicaCount, (range + 1) * replicaCount)
   function* replacements(member: number) {
     for (let range = owners.indexOf(member); range !== -1; range = owners.indexOf(member, range + 1)) {
       for (const by of listOf(range)) yield { range, by }
     }
   }
-  const above = (member: number) => (loads[member] as number) - (bounds[member] as number)
+  const overload = (member: number) => (loads[member] as number) - (bounds[member] as number)
 
   for (let range = 0; range < ranges; range++) {
     const list = listOf(range)
     let owner = list.find(hasRoom)
     if (owner === undefined) {
-      for (const swap of swapsFor({ size: bounds.length, wanted: list, hasRoom, replacements }) ?? []) {
+      for (const swap of findSwapChain({ size: bounds.length, wanted: list, hasRoom, replacements }) ?? []) {
         owners[swap.range] = swap.by
         loads[swap.member]!--
         loads[swap.by]!++
       }
-      owner = list.reduce((least, member) => (above(member) < above(least) ? member : least))
+      owner = list.reduce((least, member) => (overload(member) < overload(least) ? member : least))
     }
     owners[range] = owner
     loads[owner]!++
@@ -272,7 +281,7 @@ export interface Swap {
 }
 
 /** Returns the swaps in execution order. Each swap makes room for the next, and the last frees a wanted member. */
-export function swapsFor(swaps: Swaps): Swap[] | undefined {
+export function findSwapChain(swaps: Swaps): Swap[] | undefined {
   const reachedBy: (Swap | undefined)[] = new Array(swaps.size)
   const reached = new Uint8Array(swaps.size)
   const queue: number[] = []

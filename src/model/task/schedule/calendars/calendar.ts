@@ -38,7 +38,7 @@ export interface CalendarView extends Calendar {
 export type CalendarsByName = ReadonlyMap<string, Calendar>
 
 /** Users are warned when a calendar's last date is at most this far away. */
-const ENDING_MS = 60 * DAY_MS
+const EXPIRY_WARNING_MS = 60 * DAY_MS
 export const WEEKDAYS = ['mon', 'tue', 'wed', 'thu', 'fri', 'sat', 'sun']
 const WEEK_MS = 7 * DAY_MS
 /** 1970 began on a Thursday. */
@@ -51,8 +51,11 @@ export function calendarView(name: string, calendar: Calendar): CalendarView {
 }
 
 /** Returns a warning if the calendar has run out of dates or soon will, and undefined otherwise. */
-export function endingText({ name, tz = 'UTC', endsAt }: CalendarView, now: number): string | undefined {
-  if (endsAt === null || endsAt - now > ENDING_MS) return undefined
+export function calendarExpiryWarning(
+  { name, tz = 'UTC', endsAt }: CalendarView,
+  now: number,
+): string | undefined {
+  if (endsAt === null || endsAt - now > EXPIRY_WARNING_MS) return undefined
   const day = new Date(endsAt - 1 + zoneOf(tz).segmentAt(endsAt - 1).offset).toISOString().slice(0, 10)
   return `The calendar "${name}" ${endsAt > now ? 'ends' : 'ended'} on ${day}, its last date. Load more dates with \`carillon calendar set ${name} --file FILE\`.`
 }
@@ -61,7 +64,7 @@ export function isIcs(text: string): boolean {
   return /^\ufeff?[ \t]*BEGIN:V(?:CALENDAR|EVENT)/im.test(text)
 }
 
-export function byName(calendars: readonly CalendarView[]): CalendarsByName {
+export function indexCalendars(calendars: readonly CalendarView[]): CalendarsByName {
   return new Map(calendars.map(calendar => [calendar.name, calendar]))
 }
 
@@ -85,7 +88,7 @@ const HOURS = /^([a-z]{3})(?:-([a-z]{3}))?(?: (\d\d):(\d\d)-(\d\d):(\d\d))?$/
 /** Parses a stored date entry. Throws STORE_FORMAT if the entry is invalid. */
 export function spanOf(text: string): DateSpan {
   const span = parseSpan(text)
-  if (span === undefined) throw unreadable(text)
+  if (span === undefined) throw unreadableEntryError(text)
   return span
 }
 
@@ -104,7 +107,7 @@ export function parseSpan(text: string): DateSpan | undefined {
 function weekSpansOf(text: string): Span[] {
   const [, first = '', last = first, ...clock] = HOURS.exec(text) ?? []
   const [from, to] = [WEEKDAYS.indexOf(first), WEEKDAYS.indexOf(last)]
-  if (from < 0 || to < from) throw unreadable(text)
+  if (from < 0 || to < from) throw unreadableEntryError(text)
   const [begin = 0, end = 0] = [0, 2].map(
     at => (Number(clock[at] ?? 0) * 60 + Number(clock[at + 1] ?? 0)) * 60_000,
   )
@@ -119,7 +122,7 @@ function weekSpansOf(text: string): Span[] {
   return spans
 }
 
-function unreadable(text: string): CarillonError {
+function unreadableEntryError(text: string): CarillonError {
   return new CarillonError(
     'STORE_FORMAT',
     `A calendar contains the entry '${text}', which this version of Carillon cannot read. Upgrade this node, or set the calendar again.`,
@@ -129,46 +132,46 @@ function unreadable(text: string): CarillonError {
 // --- Time sets. A TimeSet reports whether a timestamp is in the set, along with a surrounding interval that has the
 // same answer. Searches use that interval to jump from boundary to boundary.
 
-export interface Stretch {
+export interface TimeSetSegment {
   readonly isIn: boolean
   readonly from: number
   /** The exclusive end of the interval in which `isIn` is known to apply. */
   readonly to: number
 }
 
-export type Cover = (at: number) => Stretch
+export type TimeSet = (at: number) => TimeSetSegment
 
-export function union(covers: readonly Cover[]): Cover {
+export function union(timeSets: readonly TimeSet[]): TimeSet {
   return at => {
     let [from, to] = [Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY]
-    for (const cover of covers) {
-      const stretch = cover(at)
-      if (stretch.isIn) return stretch
-      from = Math.max(from, stretch.from)
-      to = Math.min(to, stretch.to)
+    for (const timeSet of timeSets) {
+      const segment = timeSet(at)
+      if (segment.isIn) return segment
+      from = Math.max(from, segment.from)
+      to = Math.min(to, segment.to)
     }
     return { isIn: false, from, to }
   }
 }
 
-export function outside(cover: Cover): Cover {
+export function complement(timeSet: TimeSet): TimeSet {
   return at => {
-    const { isIn, from, to } = cover(at)
+    const { isIn, from, to } = timeSet(at)
     return { isIn: !isIn, from, to }
   }
 }
 
-export function intersection(covers: readonly Cover[]): Cover {
-  return outside(union(covers.map(outside)))
+export function intersection(timeSets: readonly TimeSet[]): TimeSet {
+  return complement(union(timeSets.map(complement)))
 }
 
-export function delayed(cover: Cover, delayMs: number): Cover {
+export function delayed(timeSet: TimeSet, delayMs: number): TimeSet {
   return delayMs === 0
-    ? cover
-    : at => shifted(cover, at, -delayMs, Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
+    ? timeSet
+    : at => shifted(timeSet, at, -delayMs, Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
 }
 
-function ofSpans(spans: readonly Span[]): Cover {
+function timeSetOfSpans(spans: readonly Span[]): TimeSet {
   // Sorted boundaries, alternating between the start and the end of a span.
   const edges: number[] = []
   for (const { from, to } of spans.toSorted((a, b) => a.from - b.from)) {
@@ -192,16 +195,16 @@ function ofSpans(spans: readonly Span[]): Cover {
 }
 
 /** Queries the set at `at + by`, shifts the resulting interval back, and clamps it to [from, to). */
-function shifted(cover: Cover, at: number, by: number, from: number, to: number): Stretch {
-  const stretch = cover(at + by)
-  return { isIn: stretch.isIn, from: Math.max(stretch.from - by, from), to: Math.min(stretch.to - by, to) }
+function shifted(timeSet: TimeSet, at: number, by: number, from: number, to: number): TimeSetSegment {
+  const segment = timeSet(at + by)
+  return { isIn: segment.isIn, from: Math.max(segment.from - by, from), to: Math.min(segment.to - by, to) }
 }
 
-function weekly(spans: readonly Span[]): Cover[] {
-  const cover = ofSpans(spans)
-  const ofWeek: Cover = local => {
+function weekly(spans: readonly Span[]): TimeSet[] {
+  const timeSet = timeSetOfSpans(spans)
+  const ofWeek: TimeSet = local => {
     const monday = FIRST_MONDAY + Math.floor((local - FIRST_MONDAY) / WEEK_MS) * WEEK_MS
-    return shifted(cover, local, -monday, monday, monday + WEEK_MS)
+    return shifted(timeSet, local, -monday, monday, monday + WEEK_MS)
   }
   return spans.length === 0 ? [] : [ofWeek]
 }
@@ -212,10 +215,10 @@ export class CalendarTimes {
   /** True if the calendar contains only whole days. */
   readonly isDays: boolean
   readonly #dates: readonly DateSpan[]
-  readonly #days: Cover
-  readonly #hours: Cover
-  readonly #local: Cover
-  readonly #utc: Cover
+  readonly #days: TimeSet
+  readonly #hours: TimeSet
+  readonly #local: TimeSet
+  readonly #utc: TimeSet
 
   constructor({ tz, dates, hours }: Calendar) {
     this.tz = tz
@@ -224,24 +227,24 @@ export class CalendarTimes {
     const local = this.#dates.filter(({ isUtc }) => !isUtc)
     const isDays = (span: Span): boolean => span.isDays
     this.isDays = week.every(isDays) && this.#dates.every(isDays)
-    this.#days = union([ofSpans(local.filter(isDays)), ...weekly(week.filter(isDays))])
+    this.#days = union([timeSetOfSpans(local.filter(isDays)), ...weekly(week.filter(isDays))])
     const isHours = (span: Span): boolean => !span.isDays
-    this.#hours = union([ofSpans(local.filter(isHours)), ...weekly(week.filter(isHours))])
-    this.#local = union([ofSpans(local), ...weekly(week)])
-    this.#utc = ofSpans(this.#dates.filter(({ isUtc }) => isUtc))
+    this.#hours = union([timeSetOfSpans(local.filter(isHours)), ...weekly(week.filter(isHours))])
+    this.#local = union([timeSetOfSpans(local), ...weekly(week)])
+    this.#utc = timeSetOfSpans(this.#dates.filter(({ isUtc }) => isUtc))
   }
 
   /** The entries that cover whole days. */
-  days(zone: ZoneRules): Cover {
+  days(zone: ZoneRules): TimeSet {
     return inZone(this.#days, zone)
   }
 
   /** The entries that have a time of day. */
-  hours(zone: ZoneRules): Cover {
+  hours(zone: ZoneRules): TimeSet {
     return union([inZone(this.#hours, zone), this.#utc])
   }
 
-  all(zone: ZoneRules): Cover {
+  all(zone: ZoneRules): TimeSet {
     return union([inZone(this.#local, zone), this.#utc])
   }
 
@@ -254,21 +257,21 @@ export class CalendarTimes {
   }
 }
 
-function inZone(cover: Cover, zone: ZoneRules): Cover {
+function inZone(timeSet: TimeSet, zone: ZoneRules): TimeSet {
   return at => {
     const { start, end, offset } = zone.segmentAt(at)
-    return shifted(cover, at, offset, start, end)
+    return shifted(timeSet, at, offset, start, end)
   }
 }
 
-const read = new WeakMap<Calendar, CalendarTimes>()
+const parsedCalendars = new WeakMap<Calendar, CalendarTimes>()
 
 /** Parses a calendar, and caches the result per calendar object. Throws STORE_FORMAT. */
-export function timesOf(calendar: Calendar): CalendarTimes {
-  let times = read.get(calendar)
+export function calendarTimesOf(calendar: Calendar): CalendarTimes {
+  let times = parsedCalendars.get(calendar)
   if (times === undefined) {
     times = new CalendarTimes(calendar)
-    read.set(calendar, times)
+    parsedCalendars.set(calendar, times)
   }
   return times
 }

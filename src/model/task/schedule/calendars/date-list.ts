@@ -6,7 +6,7 @@
 import { CarillonError } from '../../../../errors.ts'
 import { invalid } from '../../options/schema.ts'
 import { civilFromDays, DAY_MS, daysFromCivil } from '../zone.ts'
-import { type DatedEvent, LIKE_TIMES, storedEventOf, titleOf } from './event.ts'
+import { DATE_LIKE_TITLE, type DatedEvent, sanitizeTitle, storedEventOf } from './event.ts'
 import { rowsOf, titleReaderOf } from './list-layout.ts'
 import { CATEGORIES_MAX, type EventLabel, type Selection } from './selection.ts'
 
@@ -36,7 +36,7 @@ const ENTRY = new RegExp(
 )
 const ANY_DATE = new RegExp(String.raw`(?<![\p{L}\d])(?:${DATE})(?!\d)`, 'giu')
 /** Matches text that was probably meant as a date, even if the format is unsupported. */
-const LIKE_DATE = new RegExp(
+const LOOKS_LIKE_DATE = new RegExp(
   String.raw`\d[-/.]\d|\d{5}|\d\.? ?${MONTH}\b|\b${MONTH}\.? \d{1,2}\b|\b\d{1,2}\p{L}{0,2}\.?[ -](?:de |of )?\p{L}{3,}\.?,?[ -](?:de )?\d{4}|\d ?[月월] ?\d|\d\. \d{1,2}\.|\d \d{1,2} \d`,
   'iu',
 )
@@ -63,12 +63,12 @@ const TIME_AFTER = new RegExp(
 )
 const IGNORED_LINE = /^(?:#|```|\/\/|[\s,;"|]*$)/
 /** A title that may be meant as another day: "2030-12-25 & 26". */
-const LIKE_SECOND_DAY = new RegExp(String.raw`^${JOINER} ?${WEEKDAY}(?:\d|${MONTH}\.? \d)`, 'i')
+const LOOKS_LIKE_SECOND_DAY = new RegExp(String.raw`^${JOINER} ?${WEEKDAY}(?:\d|${MONTH}\.? \d)`, 'i')
 const DATE_HINT = 'Use a format like 2030-12-25, 2030-12-24..2031-01-01 or 2030-12-24T12:00..18:00'
 
-type Order = 'day first' | 'month first' | undefined
+type DateOrder = 'day first' | 'month first' | undefined
 
-export function datesOf(
+export function parseDateList(
   given: string | readonly string[],
   selection: Selection,
 ): Array<DatedEvent & EventLabel> {
@@ -83,7 +83,7 @@ export function datesOf(
       .trim(),
   )
   const dated = lines.filter(line => hasDate(line) && !(isFile && IGNORED_LINE.test(line)))
-  const order = orderOf(dated)
+  const order = detectDateOrder(dated)
   if (dated.length > ENTRIES_MAX)
     throw invalid('dates', `${dated.length} lines`, `at most ${ENTRIES_MAX} lines with a date`)
   // If every date is preceded by a number, that number is a row number or another column, and not a second day.
@@ -95,7 +95,7 @@ export function datesOf(
     if (isFile && IGNORED_LINE.test(line)) continue
     const stored = isFile ? undefined : storedEventOf(given[i]!)
     if (stored !== undefined) {
-      if (LIKE_SECOND_DAY.test(stored.title))
+      if (LOOKS_LIKE_SECOND_DAY.test(stored.title))
         selection.warnings.push(
           `dates[${i}] is '${given[i]}': '${stored.title}' is read as a title. If it means another day, add that day as a separate date.`,
         )
@@ -103,7 +103,7 @@ export function datesOf(
       continue
     }
     // Lines before the first date are the document title or the column headings.
-    if (isFile && events.length === 0 && !LIKE_DATE.test(line) && !hasDate(line)) {
+    if (isFile && events.length === 0 && !LOOKS_LIKE_DATE.test(line) && !hasDate(line)) {
       selection.record({ title: line, line: i + 1, categories: [] }, 'heading')
       readTitle = titleReaderOf(line) ?? readTitle
       continue
@@ -112,9 +112,9 @@ export function datesOf(
       // Array items have no columns, so everything after an ISO date is the title, including any commas.
       const [, times = line, title] = (isFile ? null : /^(\d{4}-[\d:TZ.-]*[\dZ]) (.+)$/.exec(line)) ?? []
       const entry =
-        title === undefined || LIKE_TIMES.test(title) || LIKE_SECOND_DAY.test(title)
-          ? entryOf(line, order, isNumbered)
-          : { ...entryOf(times, order, isNumbered), title }
+        title === undefined || DATE_LIKE_TITLE.test(title) || LOOKS_LIKE_SECOND_DAY.test(title)
+          ? parseEntry(line, order, isNumbered)
+          : { ...parseEntry(times, order, isNumbered), title }
       const cells = [entry.title, ...entry.categories]
       const named = readTitle?.(line)
       const at = named === undefined ? 0 : Math.max(0, cells.indexOf(named))
@@ -122,7 +122,7 @@ export function datesOf(
     } catch (error) {
       if (!(error instanceof RangeError)) throw error
       const place = isFile ? (lines.length === 1 ? 'dates' : `line ${i + 1} of dates`) : `dates[${i}]`
-      throw new CarillonError('INVALID', `${place} is '${titleOf(line)}'. ${error.message}.`, {
+      throw new CarillonError('INVALID', `${place} is '${sanitizeTitle(line)}'. ${error.message}.`, {
         field: 'dates',
       })
     }
@@ -137,7 +137,7 @@ function hasDate(line: string): boolean {
 }
 
 /** Infers from the list's unambiguous dates whether a date such as 03/04/2030 has the day or the month first. */
-function orderOf(lines: readonly string[]): Order {
+function detectDateOrder(lines: readonly string[]): DateOrder {
   const pairs = lines.flatMap(line => [...line.matchAll(/(?<![\d./-])(\d{1,2})([-/.])(\d{1,2})\2\d{2}/g)])
   const isDayFirst = pairs.some(([, first, mark]) => Number(first) > 12 || mark === '.')
   const isMonthFirst = pairs.some(([, , , second]) => Number(second) > 12)
@@ -145,9 +145,9 @@ function orderOf(lines: readonly string[]): Order {
 }
 
 /** Parses one line into an event. Throws a RangeError that explains why an invalid line was rejected. */
-function entryOf(
+function parseEntry(
   line: string,
-  order: Order,
+  order: DateOrder,
   isNumbered: boolean,
 ): DatedEvent & Pick<EventLabel, 'categories'> {
   const found = ENTRY.exec(line)
@@ -170,21 +170,21 @@ function entryOf(
   )
     throw new RangeError(`One end of the range is not a full date. ${DATE_HINT}`)
   const [title = '', ...categories] = textCellsOf(before, after).slice(0, CATEGORIES_MAX)
-  const [first, last] = [dayOf(day, order), dayOf(lastDay ?? day, order)]
+  const [first, last] = [parseDate(day, order), parseDate(lastDay ?? day, order)]
   if (hasDayBefore(before, first, isNumbered) || hasDayAfter(after, last))
     throw new RangeError(
       'A second day needs a full date, so a form such as "2030-12-25 & 26" is not supported. Write each date on its own line, or a range like 2030-12-25..2030-12-26',
     )
   const [, laterTime] = TIME_AFTER.exec(after) ?? []
-  if (laterTime !== undefined && timeOf(laterTime) !== 0)
+  if (laterTime !== undefined && parseClockTime(laterTime) !== 0)
     throw new RangeError(
       'The time is separate from its date. Write 2030-12-24T12:00..18:00, or remove the time for a whole day',
     )
   // Spreadsheets export a whole day with the time 00:00.
-  const isDays = lastTime === undefined && (time === undefined || timeOf(time) === 0)
+  const isDays = lastTime === undefined && (time === undefined || parseClockTime(time) === 0)
   if (!isDays && lastTime === undefined) throw new RangeError(`A start time needs an end time. ${DATE_HINT}`)
-  const from = first + timeOf(time ?? '0:00')
-  const end = last + timeOf(lastTime ?? '24:00')
+  const from = first + parseClockTime(time ?? '0:00')
+  const end = last + parseClockTime(lastTime ?? '24:00')
   const to = end <= from && sameDayTime !== undefined ? end + DAY_MS : end
   if (to <= from) throw new RangeError('The range ends before it begins')
   if (to >= daysFromCivil(10_000, 1, 1) * DAY_MS) throw new RangeError('The range ends after the year 9999')
@@ -235,7 +235,7 @@ function namesDay(text: string, date: number, distances: readonly number[]): boo
 }
 
 /** Parses a date and returns its midnight as a local time. */
-function dayOf(text: string, order: Order): number {
+function parseDate(text: string, order: DateOrder): number {
   const name = /[a-z]{3}/i.exec(text.replace(/(?<=\d)(?:st|nd|rd|th)/i, ' '))?.[0].toLowerCase()
   const digits = /^\d{8}$/.test(text)
     ? [text.slice(0, 4), text.slice(4, 6), text.slice(6)]
@@ -264,7 +264,7 @@ function dayOf(text: string, order: Order): number {
 }
 
 /** Parses a time of day into milliseconds since midnight. 24:00 means the end of the day. */
-export function timeOf(text: string): number {
+export function parseClockTime(text: string): number {
   const [, hour = '', minute = '0', second = '0', half] =
     /^(\d+)(?:[:.h](\d\d)?)?(?::(\d\d))?[.0]* ?([ap]m)?/i.exec(text) ?? []
   const hours = half === undefined ? Number(hour) : (Number(hour) % 12) + (/pm/i.test(half) ? 12 : 0)

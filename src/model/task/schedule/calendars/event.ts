@@ -17,7 +17,7 @@ const STORED_FROM = Date.UTC(1166, 0)
 const STORED_TO = Date.UTC(10_000, 0)
 
 /** Reduces a title to one short line without control characters, so that it is safe to print in a terminal. */
-export function titleOf(text: string): string {
+export function sanitizeTitle(text: string): string {
   return [
     ...text
       .toWellFormed()
@@ -33,11 +33,11 @@ export function titleOf(text: string): string {
  * Matches a title that could be mistaken for part of the date. Such a title is stored in parentheses. Stored calendars
  * depend on this exact pattern.
  */
-export const LIKE_TIMES = /^(?:[-\u2013\u2014.,;:/|"']|(?:to|until) ?\d|\d+[-/.:]\d|\d{8})/i
+export const DATE_LIKE_TITLE = /^(?:[-\u2013\u2014.,;:/|"']|(?:to|until) ?\d|\d+[-/.:]\d|\d{8})/i
 
-export function keptTitle(text: string): string {
-  const title = titleOf(text)
-  return LIKE_TIMES.test(title) ? titleOf(`(${title})`) : title
+export function storedTitle(text: string): string {
+  const title = sanitizeTitle(text)
+  return DATE_LIKE_TITLE.test(title) ? sanitizeTitle(`(${title})`) : title
 }
 
 export function timesText({ from, to, kind }: DatedEvent): string {
@@ -57,7 +57,7 @@ export function storedEventOf(entry: string): DatedEvent | undefined {
   if (span === undefined) return undefined
   const { from, to, title, isDays, isUtc } = span
   const event: DatedEvent = { from, to, title, kind: isDays ? 'days' : isUtc ? 'utc' : 'local' }
-  return from >= STORED_FROM && to < STORED_TO && `${timesText(event)} ${keptTitle(title)}`.trim() === entry
+  return from >= STORED_FROM && to < STORED_TO && `${timesText(event)} ${storedTitle(title)}`.trim() === entry
     ? event
     : undefined
 }

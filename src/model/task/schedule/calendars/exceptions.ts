@@ -20,15 +20,15 @@
  */
 
 import { calendarsOf, type Recurrence, type RecurringSchedule, type Skip, zoneNameOf } from '../schedule.ts'
-import { DAY_MS, localToInstant, type ZoneRules, type Zones, zoneOf } from '../zone.ts'
+import { DAY_MS, localToInstant, type ZoneLookup, type ZoneRules, zoneOf } from '../zone.ts'
 import {
   type CalendarsByName,
   type CalendarTimes,
-  type Cover,
+  calendarTimesOf,
+  complement,
   delayed,
   intersection,
-  outside,
-  timesOf,
+  type TimeSet,
   union,
 } from './calendar.ts'
 import { checkCalendars } from './names.ts'
@@ -39,7 +39,7 @@ export const MOVE_MS_MAX = MOVE_DAYS_MAX * DAY_MS
 export const SKIPPED_TEXT = 'it was skipped manually'
 const SEARCH_MS = 10 * 366 * DAY_MS
 /** Maximum calendar lookups per search. */
-const STEPS_MAX = 100_000
+const LOOKUPS_MAX = 100_000
 const MINUTE_MS = 60_000
 const QUARTER_MS = 15 * MINUTE_MS
 /** Upper bound on the length of a local day, allowing for daylight saving transitions. */
@@ -47,50 +47,50 @@ const LONG_DAY_MS = DAY_MS + 2 * 3_600_000
 const NONE = Number.POSITIVE_INFINITY
 
 /** Returns the first occurrence after the given time, or Infinity if there is none. */
-type Steps = (after: number) => number
+type NextOccurrence = (after: number) => number
 
 /** The reason why an occurrence is excluded. */
-export interface Exception {
+export interface Exclusion {
   readonly code: 'calendar' | 'skip'
   /** A human-readable explanation. */
   readonly text: string
 }
 
-export class Exceptions {
+export class ScheduleExceptions {
   readonly #schedule: RecurringSchedule
-  readonly #own: Steps
+  readonly #base: NextOccurrence
   readonly #zone: ZoneRules
   readonly #calendars: ReadonlyArray<{
     readonly name: string
     readonly times: CalendarTimes
     readonly zone: ZoneRules
-    readonly closed: Cover
+    readonly closed: TimeSet
   }>
-  readonly #closed: Cover
-  readonly #closedDays: Cover
+  readonly #closed: TimeSet
+  readonly #closedDays: TimeSet
   /** The closed times, without any adjustment for jitter. */
-  readonly #closedNow: Cover
+  readonly #closedWithoutJitter: TimeSet
   readonly #delayMs: number
-  #stepsLeft = 0
+  #lookupsLeft = 0
   /** The timestamp at which the current search gives up. */
-  #until = 0
+  #searchEnd = 0
 
   /** `base` yields the occurrences before calendars and skips are applied. Throws INVALID if a calendar is missing. */
   constructor(
     schedule: RecurringSchedule,
-    own: Recurrence,
+    base: Recurrence,
     calendars: CalendarsByName,
-    zones: Zones = zoneOf,
+    zones: ZoneLookup = zoneOf,
   ) {
     checkCalendars(schedule, calendars)
     this.#schedule = schedule
-    this.#own = after => own.next(after) ?? NONE
+    this.#base = after => base.next(after) ?? NONE
     const tz = zoneNameOf(schedule)
     this.#zone = zones(tz)
-    const { delayMs = 0 } = own
+    const { delayMs = 0 } = base
     this.#delayMs = delayMs
     const named = calendarsOf(schedule).map(name => {
-      const times = timesOf(calendars.get(name)!)
+      const times = calendarTimesOf(calendars.get(name)!)
       const zone = zones(times.tz ?? tz)
       if (name !== schedule.only)
         return {
@@ -101,17 +101,17 @@ export class Exceptions {
           days: [times.days(zone)],
           hours: [times.hours(zone)],
         }
-      const all = outside(times.all(zone))
+      const all = complement(times.all(zone))
       return {
         name,
         times,
         zone,
         all,
-        days: times.isDays ? [outside(times.days(zone))] : [],
+        days: times.isDays ? [complement(times.days(zone))] : [],
         hours: times.isDays ? [] : [all],
       }
     })
-    const closedNow = union(named.map(({ all }) => all))
+    const closedWithoutJitter = union(named.map(({ all }) => all))
     this.#calendars = named.map(({ all, days, hours, ...calendar }) => ({
       ...calendar,
       // The intersection closes an occurrence that its jitter moves from closed hours into a closed day.
@@ -121,42 +121,42 @@ export class Exceptions {
           : union([
               delayed(union(days), delayMs),
               ...hours,
-              intersection([delayed(all, delayMs), closedNow]),
+              intersection([delayed(all, delayMs), closedWithoutJitter]),
             ]),
     }))
-    this.#closedNow = this.#counted(closedNow)
-    this.#closed = this.#counted(union(this.#calendars.map(({ closed }) => closed)))
-    this.#closedDays = this.#counted(delayed(union(named.flatMap(({ days }) => days)), delayMs))
+    this.#closedWithoutJitter = this.#countLookups(closedWithoutJitter)
+    this.#closed = this.#countLookups(union(this.#calendars.map(({ closed }) => closed)))
+    this.#closedDays = this.#countLookups(delayed(union(named.flatMap(({ days }) => days)), delayMs))
   }
 
   /** Returns the occurrences that will run. `lastAt` is the latest one that ran, possibly under older calendars. */
   recurrence(lastAt?: number): Recurrence {
-    const steps = this.#allowed(this.#ownSince(lastAt))
+    const nextAfter = this.#allowed(this.#baseNotYetRun(lastAt))
     return this.#search(after => {
-      let at = steps(after)
-      for (let skip = this.skipAt(at); skip !== undefined; skip = this.skipAt(at)) at = steps(skip.to)
+      let at = nextAfter(after)
+      for (let skip = this.skipAt(at); skip !== undefined; skip = this.skipAt(at)) at = nextAfter(skip.to)
       return at
     })
   }
 
   /** Like `recurrence`, but includes the occurrences that a user has skipped. */
   unskipped(lastAt?: number): Recurrence {
-    return this.#search(this.#allowed(this.#ownSince(lastAt)))
+    return this.#search(this.#allowed(this.#baseNotYetRun(lastAt)))
   }
 
   /**
    * Returns the first time at or after `at` that all calendars allow, or Infinity if there is none within SEARCH_MS.
    */
   opensAt(at: number): number {
-    this.#begin(at)
-    return this.#edge(this.#closedNow, at, SEARCH_MS)
+    this.#beginSearch(at)
+    return this.#firstTimeOutside(this.#closedWithoutJitter, at, SEARCH_MS)
   }
 
   /**
    * Returns a time until which the calendars give the same result as for `at`. The result never exceeds the end of the
    * local day, because more dates may be added later.
    */
-  sameUntil(at: number): number {
+  unchangedUntil(at: number): number {
     const ends = this.#calendars.flatMap(({ closed, zone }) => {
       const day = Math.floor((at + zone.segmentAt(at).offset) / DAY_MS)
       return [closed(at).to, localToInstant((day + 1) * DAY_MS, zone)]
@@ -174,16 +174,16 @@ export class Exceptions {
 
   /** Returns the earliest time from which `otherwise: 'next'` could have moved an occurrence to `at`. */
   closedSince(at: number): number {
-    this.#begin(at)
-    return this.#reach(Math.max(this.#edgeBefore(at - 1), at - MOVE_MS_MAX), -1)
+    this.#beginSearch(at)
+    return this.#farthestMoveOrigin(Math.max(this.#lastOpenTime(at - 1), at - MOVE_MS_MAX), -1)
   }
 
   /** Whether `otherwise` moved the occurrence at `at` to the edge of closed hours. */
   isMovedToEdge(at: number): boolean {
     const { otherwise } = this.#schedule
-    if (otherwise === undefined || this.#own(at - 1) === at) return false
+    if (otherwise === undefined || this.#base(at - 1) === at) return false
     const edge = otherwise === 'next' ? at : at + MINUTE_MS
-    const isEdgeOf = (cover: Cover): boolean => cover(edge - 1).isIn !== cover(edge).isIn
+    const isEdgeOf = (timeSet: TimeSet): boolean => timeSet(edge - 1).isIn !== timeSet(edge).isIn
     // The edges of closed days include the jitter.
     return isEdgeOf(this.#closed) && !isEdgeOf(this.#closedDays)
   }
@@ -193,7 +193,7 @@ export class Exceptions {
   }
 
   /** Returns the calendar or skip that prevents a run at this time, or undefined if the run is allowed. */
-  against(at: number): Exception | undefined {
+  exclusionAt(at: number): Exclusion | undefined {
     const closing = this.#calendars.find(({ closed }) => closed(at).isIn)
     if (closing === undefined) return this.skipAt(at) && { code: 'skip', text: SKIPPED_TEXT }
     const { name, times, zone } = closing
@@ -203,91 +203,94 @@ export class Exceptions {
     return { code: 'calendar', text: `it is in the calendar "${name}"${title === '' ? '' : ` (${title})`}` }
   }
 
-  #begin(at: number): void {
-    this.#stepsLeft = STEPS_MAX
-    this.#until = at + SEARCH_MS
+  #beginSearch(at: number): void {
+    this.#lookupsLeft = LOOKUPS_MAX
+    this.#searchEnd = at + SEARCH_MS
   }
 
   /** Bounds each search. The time limit is measured from the next base occurrence, which may itself be years away. */
-  #search(steps: Steps): Recurrence {
+  #search(nextAfter: NextOccurrence): Recurrence {
     return {
       next: after => {
-        const own = this.#own(after)
-        this.#begin(own === NONE ? after : own)
-        const found = steps(after)
-        return found === NONE || this.#stepsLeft <= 0 ? undefined : found
+        const base = this.#base(after)
+        this.#beginSearch(base === NONE ? after : base)
+        const found = nextAfter(after)
+        return found === NONE || this.#lookupsLeft <= 0 ? undefined : found
       },
     }
   }
 
-  #counted(cover: Cover): Cover {
+  #countLookups(timeSet: TimeSet): TimeSet {
     return at => {
-      this.#stepsLeft--
-      return cover(at)
+      this.#lookupsLeft--
+      return timeSet(at)
     }
   }
 
-  #isSearched(at: number): boolean {
-    return at <= this.#until && this.#stepsLeft > 0
+  #isWithinSearchLimit(at: number): boolean {
+    return at <= this.#searchEnd && this.#lookupsLeft > 0
   }
 
   /** Returns the base occurrences without those that already ran, so that a calendar change cannot repeat a run. */
-  #ownSince(lastAt: number | undefined): Steps {
-    const own = this.#own
+  #baseNotYetRun(lastAt: number | undefined): NextOccurrence {
+    const base = this.#base
     const { otherwise } = this.#schedule
-    if (lastAt === undefined || otherwise === undefined) return own
-    if (otherwise === 'next') return this.#closed(lastAt).isIn ? after => own(Math.max(after, lastAt)) : own
-    if (own(lastAt - 1) === lastAt || this.unskipped().next(lastAt - 1) === lastAt) return own
+    if (lastAt === undefined || otherwise === undefined) return base
+    if (otherwise === 'next') return this.#closed(lastAt).isIn ? after => base(Math.max(after, lastAt)) : base
+    if (base(lastAt - 1) === lastAt || this.unskipped().next(lastAt - 1) === lastAt) return base
     for (let days = 1; days <= MOVE_DAYS_MAX; days++) {
       const done = this.#daysLater(lastAt, days)
-      if (own(done - 1) === done) return after => (own(after) === done ? own(done) : own(after))
+      if (base(done - 1) === done) return after => (base(after) === done ? base(done) : base(after))
     }
-    return own
+    return base
   }
 
-  #allowed(own: Steps): Steps {
+  #allowed(base: NextOccurrence): NextOccurrence {
     const { otherwise } = this.#schedule
-    if (otherwise === undefined) return after => this.#notClosed(own, after)
-    const byDays: Steps = after => this.#offDays(own, after, otherwise === 'next' ? 1 : -1)
+    if (otherwise === undefined) return after => this.#nextOpenOccurrence(base, after)
+    const byDays: NextOccurrence = after =>
+      this.#moveOffClosedDays(base, after, otherwise === 'next' ? 1 : -1)
     return after =>
-      otherwise === 'next' ? this.#afterHours(byDays, after) : this.#beforeHours(byDays, after)
+      otherwise === 'next'
+        ? this.#moveAfterClosedHours(byDays, after)
+        : this.#moveBeforeClosedHours(byDays, after)
   }
 
-  #notClosed(steps: Steps, after: number): number {
-    for (let at = steps(after); this.#isSearched(at); ) {
-      const open = this.#edge(this.#closed, at, SEARCH_MS)
+  #nextOpenOccurrence(nextAfter: NextOccurrence, after: number): number {
+    for (let at = nextAfter(after); this.#isWithinSearchLimit(at); ) {
+      const open = this.#firstTimeOutside(this.#closed, at, SEARCH_MS)
       if (open === at || open === NONE) return open
-      at = steps(open - 1)
+      at = nextAfter(open - 1)
     }
     return NONE
   }
 
-  #afterHours(steps: Steps, after: number): number {
+  #moveAfterClosedHours(nextAfter: NextOccurrence, after: number): number {
     // If `after` is in a closed period, the earlier occurrences of that period were postponed and are still pending.
-    const from = Math.max(this.#edgeBefore(after), after - MOVE_MS_MAX)
-    for (let at = steps(from); this.#isSearched(at); ) {
-      const open = this.#edge(this.#closed, at, SEARCH_MS)
+    const from = Math.max(this.#lastOpenTime(after), after - MOVE_MS_MAX)
+    for (let at = nextAfter(from); this.#isWithinSearchLimit(at); ) {
+      const open = this.#firstTimeOutside(this.#closed, at, SEARCH_MS)
       if (open - at <= MOVE_MS_MAX || open === NONE) return open
-      at = steps(open - MOVE_MS_MAX - 1)
+      at = nextAfter(open - MOVE_MS_MAX - 1)
     }
     return NONE
   }
 
-  #beforeHours(steps: Steps, after: number): number {
-    for (let at = steps(after); this.#isSearched(at); ) {
-      const open = this.#edge(this.#closed, at, SEARCH_MS)
+  #moveBeforeClosedHours(nextAfter: NextOccurrence, after: number): number {
+    for (let at = nextAfter(after); this.#isWithinSearchLimit(at); ) {
+      const open = this.#firstTimeOutside(this.#closed, at, SEARCH_MS)
       if (open === at) return at
-      const last = this.#edgeBefore(at) + 1 - MINUTE_MS
+      const last = this.#lastOpenTime(at) + 1 - MINUTE_MS
       if (last > after && at - last <= MOVE_MS_MAX && !this.#closed(last).isIn) return last
-      at = open === NONE ? NONE : steps(open - 1)
+      at = open === NONE ? NONE : nextAfter(open - 1)
     }
     return NONE
   }
 
   /** Returns the first time at or after `at` that is outside the set, or Infinity if it is more than `maxMs` away. */
-  #edge(cover: Cover, at: number, mostMs: number): number {
-    for (let edge = at; edge - at <= mostMs; ) {
-      const { isIn, to } = cover(edge)
+  #firstTimeOutside(timeSet: TimeSet, at: number, maxMs: number): number {
+    for (let edge = at; edge - at <= maxMs; ) {
+      const { isIn, to } = timeSet(edge)
       if (!isIn) return edge
       edge = to
     }
@@ -295,7 +298,7 @@ export class Exceptions {
   }
 
   /** Returns the last open time at or before `at`, or -Infinity if it is more than MOVE_MS_MAX earlier. */
-  #edgeBefore(at: number): number {
+  #lastOpenTime(at: number): number {
     for (let edge = at; at - edge <= MOVE_MS_MAX; ) {
       const { isIn, from } = this.#closed(edge)
       if (!isIn) return edge
@@ -309,25 +312,28 @@ export class Exceptions {
    * occurrences, so every candidate must be considered. For speed, the search handles a whole interval of occurrences
    * that move by the same amount in one step.
    */
-  #offDays(own: Steps, after: number, way: 1 | -1): number {
+  #moveOffClosedDays(base: NextOccurrence, after: number, direction: 1 | -1): number {
     let [first, last] = [NONE, NONE]
-    for (let at = own(way > 0 ? this.#reach(after, -1) : after); at < last && this.#isSearched(at); ) {
-      const { byMs, to } = this.#moveOf(at, way)
+    for (
+      let at = base(direction > 0 ? this.#farthestMoveOrigin(after, -1) : after);
+      at < last && this.#isWithinSearchLimit(at);
+    ) {
+      const { byMs, to } = this.#moveOf(at, direction)
       if (at + byMs > after && at + byMs < first) {
         first = at + byMs
-        last = way > 0 ? first : this.#reach(first, 1)
+        last = direction > 0 ? first : this.#farthestMoveOrigin(first, 1)
       }
-      at = own(at + byMs <= after ? Math.min(to - 1, after - byMs) : Math.min(to - 1, this.#until))
+      at = base(at + byMs <= after ? Math.min(to - 1, after - byMs) : Math.min(to - 1, this.#searchEnd))
     }
     return first
   }
 
   /** Returns the farthest time from which an occurrence could be moved past `at`. No move crosses a fully open day. */
-  #reach(at: number, way: 1 | -1): number {
+  #farthestMoveOrigin(at: number, direction: 1 | -1): number {
     let edge = at
-    for (let days = 0; days <= MOVE_DAYS_MAX; days++, edge += way * LONG_DAY_MS) {
-      const from = way > 0 ? edge : edge - LONG_DAY_MS
-      if (this.#edge(outside(this.#closedDays), from, LONG_DAY_MS) === NONE) break
+    for (let days = 0; days <= MOVE_DAYS_MAX; days++, edge += direction * LONG_DAY_MS) {
+      const from = direction > 0 ? edge : edge - LONG_DAY_MS
+      if (this.#firstTimeOutside(complement(this.#closedDays), from, LONG_DAY_MS) === NONE) break
     }
     return edge
   }
@@ -336,18 +342,18 @@ export class Exceptions {
    * Returns how far an occurrence moves, or Infinity if it is dropped. The same result applies to all times before
    * `to`.
    */
-  #moveOf(at: number, way: 1 | -1): { readonly byMs: number; readonly to: number } {
+  #moveOf(at: number, direction: 1 | -1): { readonly byMs: number; readonly to: number } {
     const { offset } = this.#zone.segmentAt(at)
     let lengthMs = NONE
     for (let days = 0; days <= MOVE_DAYS_MAX; days++) {
-      const moved = this.#daysLater(at, way * days)
+      const moved = this.#daysLater(at, direction * days)
       const { isIn, to } = this.#closedDays(moved)
       const there = this.#zone.segmentAt(moved)
       lengthMs = Math.min(lengthMs, to - moved, there.end - moved)
       // Near a daylight saving transition, a time of day may be missing or repeated, so advance by 15 minutes at most.
       if (
         days > 0 &&
-        (moved - there.start < DAY_MS / 8 || moved + there.offset !== at + offset + way * days * DAY_MS)
+        (moved - there.start < DAY_MS / 8 || moved + there.offset !== at + offset + direction * days * DAY_MS)
       )
         lengthMs = Math.min(lengthMs, QUARTER_MS - (((at % QUARTER_MS) + QUARTER_MS) % QUARTER_MS))
       if (!isIn) return { byMs: moved - at, to: at + lengthMs }

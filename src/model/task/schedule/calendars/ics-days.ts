@@ -3,9 +3,9 @@
  * author's midnight, or the last second of the author's day, in UTC and without naming the author's zone.
  */
 
-import type { Stamp } from '../rrule/rule.ts'
+import type { IcsDateTime } from '../rrule/rule.ts'
 import { DAY_MS, zoneOf } from '../zone.ts'
-import { type Component, first } from './ics-syntax.ts'
+import { type Component, firstProperty } from './ics-syntax.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 3_600_000
@@ -16,11 +16,11 @@ const ALL_DAY_FLAGS = [
 ]
 
 export function hasAllDayFlag(event: Component): boolean {
-  return ALL_DAY_FLAGS.some(name => /^(?:TRUE|1)$/i.test(first(event, name)?.value ?? ''))
+  return ALL_DAY_FLAGS.some(name => /^(?:TRUE|1)$/i.test(firstProperty(event, name)?.value ?? ''))
 }
 
 /** Returns the local midnight of the intended day. `offsetMs` is the calendar's approximate UTC offset, if known. */
-export function dayMeantBy({ local, tz }: Stamp, offsetMs: number | undefined): number {
+export function intendedDayOf({ local, tz }: IcsDateTime, offsetMs: number | undefined): number {
   if (tz !== 'UTC') return midnightOf(local)
   const nextMinute = (Math.floor(local / MINUTE_MS) + 1) * MINUTE_MS
   if (nextMinute % (15 * MINUTE_MS) === 0) return nearestMidnight(nextMinute, offsetMs) - DAY_MS

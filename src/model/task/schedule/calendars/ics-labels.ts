@@ -1,6 +1,6 @@
 /** Reads the title and the categories of an event. The marks by which holiday feeds flag ordinary working days become categories. */
 
-import { all, type Component, first, unescaped } from './ics-syntax.ts'
+import { allProperties, type Component, firstProperty, unescaped } from './ics-syntax.ts'
 import { CATEGORIES_MAX, type EventLabel, OBSERVANCE, WORKING_DAY } from './selection.ts'
 
 const TEXT_MAX = 300
@@ -10,7 +10,7 @@ const WORKING_TITLE =
 
 /** Reads an event's label. A modified instance of a recurring event takes omitted fields from the `series` label. */
 export function labelOf(event: Component, series?: EventLabel): EventLabel {
-  const textOf = (name: string): string => (first(event, name)?.value ?? '').slice(0, TEXT_MAX)
+  const textOf = (name: string): string => (firstProperty(event, name)?.value ?? '').slice(0, TEXT_MAX)
   const title = unescaped(textOf('SUMMARY')) || (series?.title ?? '')
   // Google puts the kind of day on the first line of the description.
   const [kind = '', hint = ''] = textOf('DESCRIPTION').split(/\\n/i).map(unescaped)
@@ -25,7 +25,7 @@ export function labelOf(event: Component, series?: EventLabel): EventLabel {
     isWorked ? WORKING_DAY : '',
     isGoogleHoliday || /^public holiday/i.test(kind) ? kind : '',
     /^WORK-HOLIDAY/i.test(textOf('X-APPLE-SPECIAL-DAY')) ? 'Public holiday' : '',
-    ...all(event, 'CATEGORIES').flatMap(({ value }) =>
+    ...allProperties(event, 'CATEGORIES').flatMap(({ value }) =>
       value.split(/(?<!\\),/, CATEGORIES_MAX).map(unescaped),
     ),
   ]

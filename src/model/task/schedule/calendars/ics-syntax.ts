@@ -1,7 +1,7 @@
 /** Parses the lines, components and values of an iCalendar file (RFC 5545), in time that is linear in the size of the file. */
 
 import { CarillonError, isCarillonError } from '../../../../errors.ts'
-import { parseStamp, type Stamp } from '../rrule/rule.ts'
+import { type IcsDateTime, parseIcsDateTime } from '../rrule/rule.ts'
 
 /** Limits nesting, because every END line searches the open components. Real files nest three levels deep. */
 const DEPTH_MAX = 50
@@ -19,15 +19,15 @@ export interface Component {
   readonly parts: Component[]
 }
 
-export function wrong(line: number, why: string, cause?: unknown): CarillonError {
+export function icsLineError(line: number, why: string, cause?: unknown): CarillonError {
   return new CarillonError('INVALID', `line ${line} of ics ${why}`, { field: 'ics', cause })
 }
 
 /** Parses the text and returns all of its VCALENDAR, VEVENT and VTIMEZONE components. */
-export function componentsOf(text: string): Component[] {
+export function parseComponents(text: string): Component[] {
   const found: Component[] = []
   const open: Component[] = []
-  for (const { line, content } of linesOf(text)) {
+  for (const { line, content } of unfoldLines(text)) {
     const [, written = '', parameters = '', value = ''] =
       /^([\w-]+) *((?:;(?:"[^"]*"|[^":])*)?):(.*)$/s.exec(content) ?? []
     const name = written.toUpperCase()
@@ -40,22 +40,22 @@ export function componentsOf(text: string): Component[] {
         parts: [],
       }
       if (inner?.name === 'VEVENT' && component.name === 'VEVENT')
-        throw wrong(inner.line, 'begins an event that has no END.')
+        throw icsLineError(inner.line, 'begins an event that has no END.')
       if (open.length >= DEPTH_MAX)
-        throw wrong(line, `is nested in ${DEPTH_MAX} components. Their END lines are missing.`)
+        throw icsLineError(line, `is nested in ${DEPTH_MAX} components. Their END lines are missing.`)
       inner?.parts.push(component)
       open.push(component)
       if (['VCALENDAR', 'VEVENT', 'VTIMEZONE'].includes(component.name)) found.push(component)
     } else if (name === 'END' && /^VEVENT/i.test(value) && !open.some(each => each.name === 'VEVENT'))
-      throw wrong(line, 'ends an event that has no BEGIN.')
-    else if (name === 'END') open.length = Math.max(0, endedAt(open, value.trim().toUpperCase()))
+      throw icsLineError(line, 'ends an event that has no BEGIN.')
+    else if (name === 'END') open.length = Math.max(0, depthAfterEnd(open, value.trim().toUpperCase()))
     // Ignore empty properties, which some services write for every field that an event does not use.
     else if (name !== '' && value.trim() === '') continue
     else if (name !== '') {
       if (inner?.properties.has(name) === false) inner.properties.set(name, [])
       inner?.properties.get(name)?.push({ parameters, value: value.trim(), line })
     } else if (inner?.name === 'VEVENT' && /^(?:DTSTART|DTEND|DURATION|RRULE|RDATE|EXDATE)\b/i.test(content))
-      throw wrong(line, `cannot be parsed: '${content.slice(0, 60)}'.`)
+      throw icsLineError(line, `cannot be parsed: '${content.slice(0, 60)}'.`)
   }
   if (found.length === 0 && !/BEGIN:VCALENDAR/i.test(text))
     throw new CarillonError(
@@ -64,7 +64,7 @@ export function componentsOf(text: string): Component[] {
       { field: 'ics' },
     )
   if (open.length > 0)
-    throw wrong(
+    throw icsLineError(
       open.at(-1)!.line,
       `begins a ${open.at(-1)!.name.slice(0, 40)} that has no END. The file is cut off.`,
     )
@@ -72,7 +72,7 @@ export function componentsOf(text: string): Component[] {
 }
 
 /** Returns how many components remain open after an END line. An END without a matching BEGIN is ignored. */
-function endedAt(open: readonly Component[], name: string): number {
+function depthAfterEnd(open: readonly Component[], name: string): number {
   const at = open.findLastIndex(each => each.name === name)
   return at < 0 ? open.length : at
 }
@@ -81,11 +81,11 @@ function endedAt(open: readonly Component[], name: string): number {
  * Splits the text into lines, and joins each continuation line (which starts with whitespace) to the previous line.
  * Indentation of the whole file, as in a template literal, is removed first.
  */
-function linesOf(text: string): Array<{ readonly line: number; content: string }> {
-  const all = text.replaceAll('\ufeff', '').split(/\r{0,3}\n|\r/)
-  const indent = /^[ \t]*/.exec(all.findLast(each => /^\s*END:/i.test(each)) ?? '')?.[0] ?? ''
+function unfoldLines(text: string): Array<{ readonly line: number; content: string }> {
+  const allProperties = text.replaceAll('\ufeff', '').split(/\r{0,3}\n|\r/)
+  const indent = /^[ \t]*/.exec(allProperties.findLast(each => /^\s*END:/i.test(each)) ?? '')?.[0] ?? ''
   const lines: Array<{ readonly line: number; content: string }> = []
-  for (const [i, each] of all.entries()) {
+  for (const [i, each] of allProperties.entries()) {
     const content = each.startsWith(indent) ? each.slice(indent.length) : each
     const before = lines.at(-1)
     if (content.trim() === '') continue
@@ -96,19 +96,19 @@ function linesOf(text: string): Array<{ readonly line: number; content: string }
   return lines
 }
 
-export function all({ properties }: Component, name: string): readonly Property[] {
+export function allProperties({ properties }: Component, name: string): readonly Property[] {
   return properties.get(name) ?? []
 }
 
-export function first(component: Component, name: string): Property | undefined {
-  return all(component, name)[0]
+export function firstProperty(component: Component, name: string): Property | undefined {
+  return allProperties(component, name)[0]
 }
 
 /** Parses a property's list of dates. For a period value, `rest` is the end or duration after the slash. */
-export function stampsOf(
+export function dateTimesOf(
   property: Property,
   name: string,
-): Array<Stamp & { readonly rest?: string | undefined }> {
+): Array<IcsDateTime & { readonly rest?: string | undefined }> {
   const [, quoted, plain] = /; *TZID *= *(?:"([^"]*)"|([^;]*))/i.exec(property.parameters) ?? []
   const tz = (quoted ?? plain)?.trim().slice(0, 200)
   const isDate = /VALUE=DATE(?!-)/i.test(property.parameters)
@@ -116,21 +116,23 @@ export function stampsOf(
   return values.map(value => {
     const [text = '', rest] = value.split('/')
     return {
-      ...checked(property, () => parseStamp(isDate ? text.replace(/T000000Z?$|Z$/, '') : text, tz, name)),
+      ...withLineNumber(property, () =>
+        parseIcsDateTime(isDate ? text.replace(/T000000Z?$|Z$/, '') : text, tz, name),
+      ),
       rest,
     }
   })
 }
 
-export function checked<T>({ line }: Property, read: () => T): T {
+export function withLineNumber<T>({ line }: Property, read: () => T): T {
   try {
     return read()
   } catch (error) {
-    throw isCarillonError(error) ? wrong(line, error.message, error) : error
+    throw isCarillonError(error) ? icsLineError(line, error.message, error) : error
   }
 }
 
-export function durationOf(text: string): { days: number; ms: number } | undefined {
+export function parseIcsDuration(text: string): { days: number; ms: number } | undefined {
   const parts =
     /^\+?P(?!$)(?:(\d{1,5})W)?(?:(\d{1,6})D)?(?:T(?:(\d{1,6})H)?(?:(\d{1,6})M)?(?:(\d{1,8})S)?)?$/i.exec(text)
   if (parts === null) return undefined

@@ -7,69 +7,68 @@
  */
 
 import { CarillonError } from '../../../../errors.ts'
-import { parseRule, parseStamp, type Stamp } from '../rrule/rule.ts'
+import { type IcsDateTime, parseIcsDateTime, parseRule } from '../rrule/rule.ts'
 import { RuleStepper } from '../rrule/stepper.ts'
 import { ianaZoneOf, zoneInPath } from '../windows-zones.ts'
 import { civilFromDays, DAY_MS, daysFromCivil, localToInstant } from '../zone.ts'
 import type { DatedEvent } from './event.ts'
-import { dayMeantBy, hasAllDayFlag, midnightOf, nearestMidnight, offsetOfAuthor } from './ics-days.ts'
+import { hasAllDayFlag, intendedDayOf, midnightOf, nearestMidnight, offsetOfAuthor } from './ics-days.ts'
 import { labelOf } from './ics-labels.ts'
 import {
-  all,
+  allProperties,
   type Component,
-  checked,
-  componentsOf,
-  durationOf,
-  first,
+  dateTimesOf,
+  firstProperty,
+  icsLineError,
   type Property,
-  stampsOf,
+  parseComponents,
+  parseIcsDuration,
   unescaped,
-  wrong,
+  withLineNumber,
 } from './ics-syntax.ts'
 import type { CalendarOptions } from './options.ts'
 import type { EventLabel, Selection } from './selection.ts'
 
 /** Recurring events are expanded for this many years after the current year. */
-const YEARS = 10
+const EXPANSION_YEARS = 10
 /** Maximum number of dates stored from one file. If the file has more, the calendar ends earlier. */
 const EVENTS_MAX = 1500
 /** Maximum number of occurrences that are expanded from all recurrence rules of one file. */
-const STEPS_MAX = 200_000
+const OCCURRENCES_MAX = 200_000
 const RULES_MAX = 2000
 const RULE_LENGTH_MAX = 2000
 /** Maximum number of days that a file's rules may test in total. RULES_MAX yearly rules need about 11 million. */
 const DAYS_TESTED_MAX = 15_000_000
 /** Maximum number of modified instances (RECURRENCE-ID), counted once for each series that shares their UID. */
-const CHANGES_MAX = 200_000
+const OVERRIDES_MAX = 200_000
 /** Maximum combinations of a time zone and a year. Each takes up to a millisecond to compute (zone.ts). */
 const ZONE_YEARS_MAX = 2000
 const YEAR_MS = 366 * DAY_MS
 const HOUR_MS = 3_600_000
 const NONE = Number.POSITIVE_INFINITY
-const END = daysFromCivil(9999, 12, 30) * DAY_MS
+const LAST_DAY = daysFromCivil(9999, 12, 30) * DAY_MS
 
 /**
  * Returns the file's events from the start of last year onwards. If all events are older, returns the last one, so that
  * the calendar's end date is known. Throws INVALID.
  */
-export function eventsOf(
+export function parseIcsEvents(
   text: string,
   now: number,
   options: CalendarOptions,
   selection: Selection,
 ): DatedEvent[] {
   const { year } = civilFromDays(Math.floor(now / DAY_MS))
-  const [from, to] = [year - 1, year + YEARS + 1].map(each => daysFromCivil(each, 1, 1) * DAY_MS) as [
-    number,
-    number,
-  ]
-  const parsed = componentsOf(text)
-  const components = latestOf(parsed)
+  const [from, to] = [year - 1, year + EXPANSION_YEARS + 1].map(
+    each => daysFromCivil(each, 1, 1) * DAY_MS,
+  ) as [number, number]
+  const parsed = parseComponents(text)
+  const components = withoutSuperseded(parsed)
   const reader = new EventReader(components, from, to, options.tz)
   const latest = new Set(components)
-  const read = selection.choose(labelled(parsed), options).flatMap(label => {
+  const read = selection.choose(labelEvents(parsed), options).flatMap(label => {
     if (!latest.has(label.event)) selection.record(label, 'superseded')
-    else if (/^CANCELL?ED$/i.test(first(label.event, 'STATUS')?.value ?? ''))
+    else if (/^CANCELL?ED$/i.test(firstProperty(label.event, 'STATUS')?.value ?? ''))
       selection.record(label, 'cancelled')
     else {
       const dates = reader.read(label.event, label.title)
@@ -81,11 +80,11 @@ export function eventsOf(
   })
   if (read.length === 0) throw selection.emptyError('ics')
   const dates = read.flatMap(each => each.dates)
-  const stored = storedOf(dates, from, now, reader.cutAt)
+  const stored = selectDatesToStore(dates, from, now, reader.truncatedAt)
   const isStored = new Set(stored)
   for (const each of read)
     selection.record(each.label, each.dates.some(date => isStored.has(date)) ? 'taken' : 'out-of-range')
-  if (reader.cutAt < NONE || dates.some(date => date.to > now && !isStored.has(date))) {
+  if (reader.truncatedAt < NONE || dates.some(date => date.to > now && !isStored.has(date))) {
     const lastDay = new Date(stored.at(-1)!.from).toISOString().slice(0, 10)
     selection.warnings.push(
       `The file has too many dates, so the calendar ends on ${lastDay}. Import the file again before then, or import fewer events.`,
@@ -94,11 +93,16 @@ export function eventsOf(
   return stored
 }
 
-function labelled(components: readonly Component[]): Array<EventLabel & { readonly event: Component }> {
+function labelEvents(components: readonly Component[]): Array<EventLabel & { readonly event: Component }> {
   const events = components.filter(({ name }) => name === 'VEVENT')
-  const series = new Map(events.filter(isSeries).map(event => [first(event, 'UID')?.value, labelOf(event)]))
+  const series = new Map(
+    events.filter(isSeries).map(event => [firstProperty(event, 'UID')?.value, labelOf(event)]),
+  )
   return events.map(event => ({
-    ...labelOf(event, first(event, 'RECURRENCE-ID') && series.get(first(event, 'UID')?.value)),
+    ...labelOf(
+      event,
+      firstProperty(event, 'RECURRENCE-ID') && series.get(firstProperty(event, 'UID')?.value),
+    ),
     event,
   }))
 }
@@ -108,13 +112,19 @@ function isSeries({ properties }: Component): boolean {
 }
 
 /** Selects and sorts the dates that fit into a calendar. Recurrence rules were expanded only up to `truncatedAt`. */
-function storedOf(dates: readonly DatedEvent[], from: number, now: number, cutAt: number): DatedEvent[] {
+function selectDatesToStore(
+  dates: readonly DatedEvent[],
+  from: number,
+  now: number,
+  truncatedAt: number,
+): DatedEvent[] {
   const sorted = dates.toSorted((a, b) => a.from - b.from)
   const recent = sorted.filter(event => event.to > from)
-  if (recent.length <= EVENTS_MAX && cutAt === NONE) return recent.length === 0 ? sorted.slice(-1) : recent
-  const coming = recent.filter(event => event.to > now - DAY_MS && event.from <= cutAt)
+  if (recent.length <= EVENTS_MAX && truncatedAt === NONE)
+    return recent.length === 0 ? sorted.slice(-1) : recent
+  const coming = recent.filter(event => event.to > now - DAY_MS && event.from <= truncatedAt)
   if (coming.length > 0) return coming.slice(0, EVENTS_MAX)
-  if (cutAt === NONE) return recent.slice(-EVENTS_MAX)
+  if (truncatedAt === NONE) return recent.slice(-EVENTS_MAX)
   throw new CarillonError(
     'INVALID',
     'ics has an event that recurs too often. Use the hours option for times that repeat every day.',
@@ -126,10 +136,10 @@ function storedOf(dates: readonly DatedEvent[], from: number, now: number, cutAt
  * Removes superseded versions of edited events. Only a higher SEQUENCE supersedes an event, because some files use the
  * same UID for all their events.
  */
-function latestOf(components: readonly Component[]): Component[] {
+function withoutSuperseded(components: readonly Component[]): Component[] {
   const keyOf = (each: Component): string =>
-    `${first(each, 'UID')?.value ?? each.line} ${first(each, 'RECURRENCE-ID')?.value}`
-  const sequenceOf = (each: Component): number => Number(first(each, 'SEQUENCE')?.value) || 0
+    `${firstProperty(each, 'UID')?.value ?? each.line} ${firstProperty(each, 'RECURRENCE-ID')?.value}`
+  const sequenceOf = (each: Component): number => Number(firstProperty(each, 'SEQUENCE')?.value) || 0
   const latest = new Map<string, number>()
   for (const each of components)
     latest.set(keyOf(each), Math.max(sequenceOf(each), latest.get(keyOf(each)) ?? 0))
@@ -137,7 +147,7 @@ function latestOf(components: readonly Component[]): Component[] {
 }
 
 /** The duration of an event. `days` counts local calendar days, and `ms` is elapsed time. */
-interface Length {
+interface EventDuration {
   readonly days: number
   readonly ms: number
 }
@@ -147,72 +157,76 @@ class EventReader {
   readonly #to: number
   readonly #zones = new Map<string, Component>()
   /** For each TZID, a function that converts a local time to a timestamp. */
-  readonly #clocks = new Map<string, (local: number) => number>()
+  readonly #converters = new Map<string, (local: number) => number>()
   /** For each UID, the occurrences of a recurring event that separate RECURRENCE-ID events override. */
-  readonly #changed = new Map<string, Stamp[]>()
+  readonly #overrides = new Map<string, IcsDateTime[]>()
   /** The zone of the calendar, or else the zone that the file declares. */
   readonly #tz: string | undefined
   readonly #offsetMs: number | undefined
   readonly #zoneYears = new Set<string>()
-  #changes = 0
+  #overrideCount = 0
   #daysTested = 0
-  #steps = 0
-  #rules = 0
-  #counted = 0
+  #occurrenceCount = 0
+  #ruleCount = 0
+  #countTotal = 0
   /** The time at which rule expansion stopped because it reached OCCURRENCES_MAX. */
-  cutAt = NONE
+  truncatedAt = NONE
 
   constructor(components: readonly Component[], from: number, to: number, tz: string | undefined) {
-    const declared = components[0] && first(components[0], 'X-WR-TIMEZONE')
+    const declared = components[0] && firstProperty(components[0], 'X-WR-TIMEZONE')
     this.#tz = tz ?? (declared && ianaZoneOf(declared.value))
     this.#offsetMs = offsetOfAuthor(this.#tz, from)
     this.#from = from
     this.#to = to
     for (const component of components) {
       if (component.name === 'VTIMEZONE')
-        this.#zones.set(unescaped(first(component, 'TZID')?.value ?? ''), component)
-      const id = first(component, 'RECURRENCE-ID')
+        this.#zones.set(unescaped(firstProperty(component, 'TZID')?.value ?? ''), component)
+      const id = firstProperty(component, 'RECURRENCE-ID')
       if (id === undefined) continue
       if (/THISANDFUTURE/i.test(id.parameters))
-        throw wrong(
+        throw icsLineError(
           id.line,
           'changes an event and all its later occurrences (RANGE), which is not supported. Split the series in two.',
         )
-      const uid = first(component, 'UID')?.value ?? ''
-      if (!this.#changed.has(uid)) this.#changed.set(uid, [])
-      for (const stamp of stampsOf(id, 'RECURRENCE-ID')) this.#changed.get(uid)?.push(stamp)
+      const uid = firstProperty(component, 'UID')?.value ?? ''
+      if (!this.#overrides.has(uid)) this.#overrides.set(uid, [])
+      for (const stamp of dateTimesOf(id, 'RECURRENCE-ID')) this.#overrides.get(uid)?.push(stamp)
     }
   }
 
   /** The dates of the event, including those without a duration. */
   read(event: Component, title: string): DatedEvent[] {
-    const begin = first(event, 'DTSTART')
-    if (begin === undefined) throw wrong(event.line, 'begins an event without DTSTART.')
-    const [written] = stampsOf(begin, 'DTSTART')
-    if (written === undefined) throw wrong(begin.line, 'has an empty DTSTART.')
-    const exrule = first(event, 'EXRULE')
+    const begin = firstProperty(event, 'DTSTART')
+    if (begin === undefined) throw icsLineError(event.line, 'begins an event without DTSTART.')
+    const [written] = dateTimesOf(begin, 'DTSTART')
+    if (written === undefined) throw icsLineError(begin.line, 'has an empty DTSTART.')
+    const exrule = firstProperty(event, 'EXRULE')
     if (exrule !== undefined)
-      throw wrong(exrule.line, 'has an EXRULE, which is not supported. List the exceptions as EXDATE.')
+      throw icsLineError(exrule.line, 'has an EXRULE, which is not supported. List the exceptions as EXDATE.')
     const { start, days, ms } = this.#extentOf(event, written)
-    const isChange = first(event, 'RECURRENCE-ID') !== undefined
-    const changed = isChange ? [] : (this.#changed.get(first(event, 'UID')?.value ?? '') ?? [])
-    this.#changes += changed.length
-    if (this.#changes > CHANGES_MAX)
-      throw wrong(event.line, 'shares its UID with too many events. Give each series its own UID.')
-    const excluded = [...all(event, 'EXDATE').flatMap(each => stampsOf(each, 'EXDATE')), ...changed]
-    const at = (stamp: Stamp): number => this.#instantOf({ ...stamp, tz: stamp.tz ?? start.tz }, begin.line)
+    const isChange = firstProperty(event, 'RECURRENCE-ID') !== undefined
+    const changed = isChange ? [] : (this.#overrides.get(firstProperty(event, 'UID')?.value ?? '') ?? [])
+    this.#overrideCount += changed.length
+    if (this.#overrideCount > OVERRIDES_MAX)
+      throw icsLineError(event.line, 'shares its UID with too many events. Give each series its own UID.')
+    const excluded = [
+      ...allProperties(event, 'EXDATE').flatMap(each => dateTimesOf(each, 'EXDATE')),
+      ...changed,
+    ]
+    const at = (stamp: IcsDateTime): number =>
+      this.#instantOf({ ...stamp, tz: stamp.tz ?? start.tz }, begin.line)
     // A time without a zone is compared with other times in the calendar's zone.
-    const comparable = (stamp: Stamp): number => at({ ...stamp, tz: stamp.tz ?? start.tz ?? this.#tz })
-    const isDay = (stamp: Stamp): boolean => stamp.isDate || start.isDate
+    const comparable = (stamp: IcsDateTime): number => at({ ...stamp, tz: stamp.tz ?? start.tz ?? this.#tz })
+    const isDay = (stamp: IcsDateTime): boolean => stamp.isDate || start.isDate
     // If a value has the same time of day as DTSTART, apply the same shift that turned DTSTART into a whole day.
-    const dayOf = (stamp: Stamp): number =>
+    const dayOf = (stamp: IcsDateTime): number =>
       start.isDate && stamp.tz === written.tz && (stamp.local - written.local) % DAY_MS === 0
         ? stamp.local + start.local - written.local
-        : dayMeantBy(stamp, this.#offsetMs)
+        : intendedDayOf(stamp, this.#offsetMs)
     const excludedDays = new Set(excluded.filter(isDay).map(dayOf))
     const excludedTimes = new Set(excluded.filter(stamp => !isDay(stamp)).map(comparable))
     const dated = (
-      stamp: Stamp,
+      stamp: IcsDateTime,
       end = at({ ...stamp, local: stamp.local + days * DAY_MS }) + ms,
     ): DatedEvent[] => {
       if (excludedDays.has(midnightOf(stamp.local))) return []
@@ -224,30 +238,30 @@ class EventReader {
         stamp.tz !== 'UTC' &&
         at({ ...stamp, local: stamp.local + wholeDays * DAY_MS }) === end
       const [from, to] = isDays ? [stamp.local, stamp.local + wholeDays * DAY_MS] : [at(stamp), end]
-      if (to > END || from < -END / 10)
-        throw wrong(begin.line, 'has an event outside the years 1200 to 9999.')
+      if (to > LAST_DAY || from < -LAST_DAY / 10)
+        throw icsLineError(begin.line, 'has an event outside the years 1200 to 9999.')
       return [
         { from, to, title, kind: isDays ? 'days' : (stamp.tz ?? start.tz) === undefined ? 'local' : 'utc' },
       ]
     }
     const since = this.#from - days * DAY_MS - ms - DAY_MS
-    const isAfter = (local: number, until: Stamp): boolean =>
+    const isAfter = (local: number, until: IcsDateTime): boolean =>
       isDay(until) ? midnightOf(local) > dayOf(until) : comparable({ ...start, local }) > comparable(until)
     const locals = isChange
       ? []
-      : all(event, 'RRULE').flatMap(rule => this.#timesOf(rule, start, since, isAfter))
-    const added = all(event, 'RDATE').flatMap(property =>
-      stampsOf(property, 'RDATE').flatMap(({ rest, ...stamp }) => {
+      : allProperties(event, 'RRULE').flatMap(rule => this.#expandRule(rule, start, since, isAfter))
+    const added = allProperties(event, 'RDATE').flatMap(property =>
+      dateTimesOf(property, 'RDATE').flatMap(({ rest, ...stamp }) => {
         const own =
           start.isDate || stamp.isDate
             ? { ...start, local: dayOf(stamp) + start.local - midnightOf(start.local) }
             : stamp
         if (rest === undefined || start.isDate) return dated(own)
-        const length = durationOf(rest)
+        const length = parseIcsDuration(rest)
         return dated(
           own,
           length === undefined
-            ? at(checked(property, () => parseStamp(rest, stamp.tz, 'RDATE')))
+            ? at(withLineNumber(property, () => parseIcsDateTime(rest, stamp.tz, 'RDATE')))
             : at(own) + length.days * DAY_MS + length.ms,
         )
       }),
@@ -256,9 +270,11 @@ class EventReader {
   }
 
   /** The start and length of an event. Recognises the ways in which programs write whole days as times. */
-  #extentOf(event: Component, start: Stamp): Length & { readonly start: Stamp } {
+  #extentOf(event: Component, start: IcsDateTime): EventDuration & { readonly start: IcsDateTime } {
     const length = this.#lengthOf(event, start)
-    const hasHours = all(event, 'RRULE').some(({ value }) => /HOURLY|MINUTELY|SECONDLY|BYHOUR/i.test(value))
+    const hasHours = allProperties(event, 'RRULE').some(({ value }) =>
+      /HOURLY|MINUTELY|SECONDLY|BYHOUR/i.test(value),
+    )
     if (start.isDate || hasHours) return { start, ...length }
     const ms = length.days * DAY_MS + length.ms
     const days = Math.max(1, Math.round(ms / DAY_MS))
@@ -286,14 +302,14 @@ class EventReader {
     return ms === 0 ? { start, days, ms } : { start, ...length }
   }
 
-  #lengthOf(event: Component, start: Stamp): Length {
-    const [last, duration] = [first(event, 'DTEND'), first(event, 'DURATION')]
-    const [end] = last === undefined ? [] : stampsOf(last, 'DTEND')
+  #lengthOf(event: Component, start: IcsDateTime): EventDuration {
+    const [last, duration] = [firstProperty(event, 'DTEND'), firstProperty(event, 'DURATION')]
+    const [end] = last === undefined ? [] : dateTimesOf(last, 'DTEND')
     let length = { days: 0, ms: 0 }
     if (last !== undefined && end !== undefined) {
-      const at = (stamp: Stamp): number =>
+      const at = (stamp: IcsDateTime): number =>
         start.isDate ? stamp.local : this.#instantOf({ ...stamp, tz: stamp.tz ?? start.tz }, last.line)
-      if (at(end) < at(start)) throw wrong(last.line, 'ends an event before it begins.')
+      if (at(end) < at(start)) throw icsLineError(last.line, 'ends an event before it begins.')
       // An end at 23:59 or 23:59:59 stands for midnight.
       const endDay = midnightOf(end.local + (start.tz === 'UTC' ? 0 : 60_000))
       const isDays = start.local % DAY_MS === 0 && endDay >= end.local && (end.tz ?? start.tz) === start.tz
@@ -301,9 +317,9 @@ class EventReader {
         ? { days: (endDay - start.local) / DAY_MS, ms: 0 }
         : { days: 0, ms: at(end) - at(start) }
     } else if (duration !== undefined) {
-      const read = durationOf(duration.value)
+      const read = parseIcsDuration(duration.value)
       if (read === undefined)
-        throw wrong(
+        throw icsLineError(
           duration.line,
           `has DURATION '${duration.value.slice(0, 40)}'. Expected a duration like P1D or PT2H30M.`,
         )
@@ -314,20 +330,20 @@ class EventReader {
   }
 
   /** Expands a recurrence rule into local times, from `since` to the end of the imported period. */
-  #timesOf(
+  #expandRule(
     property: Property,
-    start: Stamp,
+    start: IcsDateTime,
     since: number,
-    isAfter: (local: number, until: Stamp) => boolean,
+    isAfter: (local: number, until: IcsDateTime) => boolean,
   ): number[] {
-    if (++this.#rules > RULES_MAX)
-      throw wrong(
+    if (++this.#ruleCount > RULES_MAX)
+      throw icsLineError(
         property.line,
         `exceeds the limit of ${RULES_MAX} recurrence rules per file. Split the file.`,
       )
     if (property.value.length > RULE_LENGTH_MAX)
-      throw wrong(property.line, `has a rule of more than ${RULE_LENGTH_MAX} characters.`)
-    const read = checked(property, () => parseRule(property.value.replace(/\s/g, '')))
+      throw icsLineError(property.line, `has a rule of more than ${RULE_LENGTH_MAX} characters.`)
+    const read = withLineNumber(property, () => parseRule(property.value.replace(/\s/g, '')))
     // All-day events ignore the time-of-day parts of the rule.
     const { BYHOUR: _, BYMINUTE: _m, BYSECOND: _s, ...ofDays } = read
     const { UNTIL, COUNT, ...rule } = start.isDate ? ofDays : read
@@ -336,13 +352,13 @@ class EventReader {
     // Rules for Easter step by 19 years, and may first match beyond the stepper's search.
     const isSparse = rule.FREQ === 'YEARLY' && rule.INTERVAL > 1
     if (firstTime === NONE && !isSparse)
-      throw wrong(property.line, 'has a recurrence rule that matches no date.')
+      throw icsLineError(property.line, 'has a recurrence rule that matches no date.')
     const isFirst = firstTime === start.local
-    this.#counted += COUNT ?? 0
-    if (this.#counted > STEPS_MAX)
-      throw wrong(
+    this.#countTotal += COUNT ?? 0
+    if (this.#countTotal > OCCURRENCES_MAX)
+      throw icsLineError(
         property.line,
-        `exceeds the limit of ${STEPS_MAX} for the sum of all COUNT values. Use UNTIL instead.`,
+        `exceeds the limit of ${OCCURRENCES_MAX} for the sum of all COUNT values. Use UNTIL instead.`,
       )
     // DTSTART counts toward COUNT even if it does not match the rule.
     const stepper = new RuleStepper(
@@ -356,15 +372,15 @@ class EventReader {
       local < this.#to && !isOver(local);
       local = stepper.nextLocal(local + 1)
     ) {
-      if (++this.#steps > STEPS_MAX) {
-        this.cutAt = Math.min(this.cutAt, local - DAY_MS)
+      if (++this.#occurrenceCount > OCCURRENCES_MAX) {
+        this.truncatedAt = Math.min(this.truncatedAt, local - DAY_MS)
         break
       }
       times.push(start.isDate ? midnightOf(local) : local)
     }
     this.#daysTested += uncounted.daysTested + stepper.daysTested
     if (this.#daysTested > DAYS_TESTED_MAX)
-      throw wrong(
+      throw icsLineError(
         property.line,
         'exceeds the limit on recurrence rules: computing their dates takes too long. Split the file.',
       )
@@ -372,35 +388,35 @@ class EventReader {
   }
 
   /** Converts a date-time to a timestamp. A time without a zone is returned unchanged. */
-  #instantOf({ local, tz }: Stamp, line: number): number {
-    if (tz === undefined || tz === 'UTC' || !(Math.abs(local) < END)) return local
+  #instantOf({ local, tz }: IcsDateTime, line: number): number {
+    if (tz === undefined || tz === 'UTC' || !(Math.abs(local) < LAST_DAY)) return local
     // A zone caches about a century of offsets, so each time outside that window counts separately toward the limit.
     const isNear = Math.abs(local - this.#from) < 50 * YEAR_MS
     if (
       this.#zoneYears.add(`${tz} ${isNear ? Math.floor(local / YEAR_MS) : `${line} ${local}`}`).size >
       ZONE_YEARS_MAX
     )
-      throw wrong(
+      throw icsLineError(
         line,
         `uses too many time zones over too many years (the limit is ${ZONE_YEARS_MAX} combinations).`,
       )
-    let clock = this.#clocks.get(tz)
+    let clock = this.#converters.get(tz)
     if (clock === undefined) {
-      clock = this.#clockOf(tz, line)
-      this.#clocks.set(tz, clock)
+      clock = this.#converterFor(tz, line)
+      this.#converters.set(tz, clock)
     }
     return clock(local)
   }
 
   /** An IANA name follows Node's rules, which are newer than the file's. A Windows name follows the file's VTIMEZONE, if there is one. */
-  #clockOf(tzid: string, line: number): (local: number) => number {
+  #converterFor(tzid: string, line: number): (local: number) => number {
     const name = this.#zones.has(tzid) ? zoneInPath(tzid) : ianaZoneOf(tzid)
     if (name !== undefined) return local => localToInstant(local, name)
     const changes = (this.#zones.get(tzid)?.parts ?? [])
-      .flatMap(part => this.#changesOf(part))
+      .flatMap(part => this.#transitionsOf(part))
       .sort((a, b) => a.local - b.local)
     if (changes.length === 0)
-      throw wrong(
+      throw icsLineError(
         line,
         `has the TZID '${tzid.slice(0, 60)}', which is not an IANA time zone and has no VTIMEZONE definition. Use a name like Europe/Paris.`,
       )
@@ -419,22 +435,27 @@ class EventReader {
    * Returns the offset transitions of a VTIMEZONE part. Each applies from the local time after the skipped or repeated
    * hour.
    */
-  #changesOf(
+  #transitionsOf(
     part: Component,
   ): Array<{ readonly local: number; readonly offset: number; readonly before: number }> {
     const [before, offset] = ['TZOFFSETFROM', 'TZOFFSETTO'].map(name => {
-      const [, sign, hours, minutes] = /^([+-]?)(\d\d):?(\d\d)/.exec(first(part, name)?.value ?? '') ?? []
-      if (hours === undefined) throw wrong(part.line, `begins a time zone definition without ${name}.`)
+      const [, sign, hours, minutes] =
+        /^([+-]?)(\d\d):?(\d\d)/.exec(firstProperty(part, name)?.value ?? '') ?? []
+      if (hours === undefined) throw icsLineError(part.line, `begins a time zone definition without ${name}.`)
       return Number(`${sign}1`) * (Number(hours) * 60 + Number(minutes)) * 60_000
     }) as [number, number]
-    const stamps = ['DTSTART', 'RDATE'].flatMap(name => all(part, name).flatMap(each => stampsOf(each, name)))
+    const stamps = ['DTSTART', 'RDATE'].flatMap(name =>
+      allProperties(part, name).flatMap(each => dateTimesOf(each, name)),
+    )
     const [start] = stamps
-    const isAfter = (local: number, until: Stamp): boolean =>
+    const isAfter = (local: number, until: IcsDateTime): boolean =>
       (until.isDate ? midnightOf(local) : until.tz === 'UTC' ? local - before : local) > until.local
     const ruled =
       start === undefined
         ? []
-        : all(part, 'RRULE').flatMap(rule => this.#timesOf(rule, start, this.#from - 2 * YEAR_MS, isAfter))
+        : allProperties(part, 'RRULE').flatMap(rule =>
+            this.#expandRule(rule, start, this.#from - 2 * YEAR_MS, isAfter),
+          )
     return [...stamps.map(({ local }) => local), ...ruled].map(local => ({
       local: local + Math.max(0, offset - before),
       offset,

@@ -20,7 +20,7 @@ export const CALENDAR_NAME_TEXT =
   'a calendar name of 1 to 64 letters, digits, underscores, dots, colons or hyphens'
 
 /** Converts a task's calendar options to their stored form. Throws INVALID, with `prefix` before the field name. */
-export function keptCalendars(
+export function parseCalendarOptions(
   { except, only, otherwise, from }: GivenCalendars,
   prefix: string,
 ): Pick<Recurring, 'except' | 'only' | 'otherwise'> {
@@ -38,13 +38,14 @@ export function keptCalendars(
       only,
       isName(only) ? 'a calendar that is not also listed in except' : CALENDAR_NAME_TEXT,
     )
-  const wrong = (allowed: string): CarillonError => invalid(`${prefix}otherwise`, otherwise, allowed)
+  const invalidOtherwise = (allowed: string): CarillonError =>
+    invalid(`${prefix}otherwise`, otherwise, allowed)
   if (![undefined, 'skip', 'next', 'previous'].includes(otherwise))
-    throw wrong("'skip', 'next' or 'previous'")
+    throw invalidOtherwise("'skip', 'next' or 'previous'")
   if (otherwise !== undefined && except === undefined && only === undefined)
-    throw wrong('this option to be used only with a calendar in `except` or `only`')
+    throw invalidOtherwise('this option to be used only with a calendar in `except` or `only`')
   if (otherwise === 'previous' && from === 'completion')
-    throw wrong("'next' or 'skip'. With from: 'completion', a run cannot be moved earlier")
+    throw invalidOtherwise("'next' or 'skip'. With from: 'completion', a run cannot be moved earlier")
   const isMoved = otherwise !== undefined && otherwise !== 'skip' && (names.length > 0 || only !== undefined)
   return {
     ...(names.length > 0 && { except: names }),

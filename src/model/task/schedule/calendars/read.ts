@@ -1,12 +1,12 @@
 /** Converts the options of `calendars.set` into the stored form of a calendar (calendar.ts). */
 
 import { CarillonError } from '../../../../errors.ts'
-import { checkerOf, invalid } from '../../options/schema.ts'
+import { createValidator, invalid } from '../../options/schema.ts'
 import { checkZone, DAY_MS } from '../zone.ts'
 import { type Calendar, isIcs, spanOf, WEEKDAYS } from './calendar.ts'
-import { datesOf, timeOf, WEEKDAY_NAMES } from './date-list.ts'
-import { keptTitle, timesText, titleOf } from './event.ts'
-import { eventsOf } from './ics.ts'
+import { parseClockTime, parseDateList, WEEKDAY_NAMES } from './date-list.ts'
+import { sanitizeTitle, storedTitle, timesText } from './event.ts'
+import { parseIcsEvents } from './ics.ts'
 import { CALENDAR_OPTIONS, type CalendarOptions } from './options.ts'
 import type { CalendarResult } from './report.ts'
 import { Selection } from './selection.ts'
@@ -15,7 +15,7 @@ import { Selection } from './selection.ts'
 const DATES_MAX = 2000
 const HOURS_MAX = 100
 
-const check = checkerOf(CALENDAR_OPTIONS, name =>
+const check = createValidator(CALENDAR_OPTIONS, name =>
   /^(file|path|url)$/i.test(name)
     ? 'read the file yourself, and pass its content as ics or dates'
     : undefined,
@@ -33,18 +33,18 @@ export function readCalendar(options: CalendarOptions, now: number): ReadCalenda
   if (typeof dates === 'string' && isIcs(dates))
     throw invalid('dates', dates, 'a list of dates. Pass the content of an iCalendar file as ics instead')
   const selection = new Selection()
-  const listed = datesOf(dates, selection)
+  const listed = parseDateList(dates, selection)
   // Dates passed along with an iCalendar file are the user's own additions, so the filters apply only to the file.
   const chosen = selection.choose(listed, ics === undefined ? options : {})
   if (listed.length > 0 && chosen.length === 0) throw selection.emptyError('dates')
   for (const event of chosen) selection.record(event, 'taken')
-  const events = [...chosen, ...(ics === undefined ? [] : eventsOf(ics, now, options, selection))]
+  const events = [...chosen, ...(ics === undefined ? [] : parseIcsEvents(ics, now, options, selection))]
   // If several events have the same times, the first title wins.
-  const written = new Map(events.reverse().map(event => [timesText(event), keptTitle(event.title)]))
+  const written = new Map(events.reverse().map(event => [timesText(event), storedTitle(event.title)]))
   const calendar = {
     ...(tz !== undefined && { tz }),
     dates: [...written].map(([times, title]) => `${times} ${title}`.trim()).sort(),
-    hours: [...new Set([hours].flat().flatMap(hoursOf))],
+    hours: [...new Set([hours].flat().flatMap(parseWeeklyHours))],
   }
   if (calendar.dates.length + calendar.hours.length === 0)
     throw new CarillonError(
@@ -68,20 +68,20 @@ export function readCalendar(options: CalendarOptions, now: number): ReadCalenda
 
 // --- Weekly hours.
 
-const GROUPS: Readonly<Record<string, string>> = {
+const DAY_ALIASES: Readonly<Record<string, string>> = {
   daily: 'mon-sun',
   weekdays: 'mon-fri',
   weekend: 'sat-sun',
   weekends: 'sat-sun',
 }
-const CLOCK = String.raw`\d{1,2}(?:[:.]\d\d|h(?:\d\d)?)?(?: ?[ap]m)?`
-const CLOCKS = new RegExp(`^(${CLOCK})-(${CLOCK})$`)
+const TIME_OF_DAY = String.raw`\d{1,2}(?:[:.]\d\d|h(?:\d\d)?)?(?: ?[ap]m)?`
+const TIME_RANGE = new RegExp(`^(${TIME_OF_DAY})-(${TIME_OF_DAY})$`)
 
 /**
  * Normalizes text such as 'Mon-Fri 9-12, 13-17; Sat 9am-1pm' into stored entries. Days without hours mean whole days,
  * and hours without days apply to every day.
  */
-function hoursOf(given: string): string[] {
+function parseWeeklyHours(given: string): string[] {
   const text = given
     .slice(0, 10_000)
     .toLowerCase()
@@ -96,11 +96,11 @@ function hoursOf(given: string): string[] {
         const isClock = /^\d/.test(word)
         if (groups.length === 0 || (!isClock && groups.at(-1)!.clocks.length > 0))
           groups.push({ days: new Set(isClock ? WEEKDAYS.keys() : []), clocks: [] })
-        if (isClock) groups.at(-1)!.clocks.push(clocksOf(word))
-        else for (const day of weekdaysOf(word)) groups.at(-1)!.days.add(day)
+        if (isClock) groups.at(-1)!.clocks.push(parseTimeRange(word))
+        else for (const day of parseWeekdays(word)) groups.at(-1)!.days.add(day)
       }
       return groups.flatMap(({ days, clocks }) =>
-        rangesOf(days).flatMap(range =>
+        formatDayRanges(days).flatMap(range =>
           clocks.length === 0 ? range : clocks.map(each => `${range}${each}`),
         ),
       )
@@ -111,22 +111,22 @@ function hoursOf(given: string): string[] {
   }
 }
 
-function weekdaysOf(word: string): number[] {
-  const ends = (Object.hasOwn(GROUPS, word) ? GROUPS[word]! : word).split('-')
+function parseWeekdays(word: string): number[] {
+  const ends = (Object.hasOwn(DAY_ALIASES, word) ? DAY_ALIASES[word]! : word).split('-')
   const [from = -1, to = from] = ends.map(end =>
     end.length < 2 ? -1 : WEEKDAY_NAMES.findIndex(name => name.startsWith(end) || `${name}s` === end),
   )
   if (from < 0 || to < 0 || ends.length > 2)
-    throw new RangeError(`'${titleOf(word)}' is not a day of the week`)
+    throw new RangeError(`'${sanitizeTitle(word)}' is not a day of the week`)
   return Array.from({ length: ((to - from + 7) % 7) + 1 }, (_, i) => (from + i) % 7)
 }
 
 /** Normalizes a time range to a suffix such as ' 09:00-17:00', or to '' for the whole day. */
-function clocksOf(word: string): string {
-  const [, first, last] = CLOCKS.exec(word) ?? []
+function parseTimeRange(word: string): string {
+  const [, first, last] = TIME_RANGE.exec(word) ?? []
   if (first === undefined || last === undefined)
-    throw new RangeError(`'${titleOf(word)}' is not a time range`)
-  const [from, to] = [timeOf(first), timeOf(last)]
+    throw new RangeError(`'${sanitizeTitle(word)}' is not a time range`)
+  const [from, to] = [parseClockTime(first), parseClockTime(last)]
   if (from === 0 && to === DAY_MS) return ''
   if (from === to || from === DAY_MS) throw new RangeError(`'${word}' is an empty time range`)
   // Reject ranges such as 9-5 and 1-5pm. Read literally, they mean 09:00-05:00 and 01:00-17:00.
@@ -140,7 +140,7 @@ function clocksOf(word: string): string {
   return ` ${clock(from)}-${clock(to)}`
 }
 
-function rangesOf(days: ReadonlySet<number>): string[] {
+function formatDayRanges(days: ReadonlySet<number>): string[] {
   return WEEKDAYS.flatMap((name, from) => {
     if (!days.has(from) || days.has(from - 1)) return []
     let to = from

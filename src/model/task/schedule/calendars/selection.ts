@@ -2,7 +2,7 @@
 
 import { CarillonError } from '../../../../errors.ts'
 import { nearest } from '../../../../lib/nearest.ts'
-import { titleOf } from './event.ts'
+import { sanitizeTitle } from './event.ts'
 import type { CalendarOptions } from './options.ts'
 import { type CalendarReport, type EventGroup, type LeftOutReason, REASON_TEXTS } from './report.ts'
 
@@ -15,7 +15,7 @@ export const CATEGORIES_MAX = 100
 const TITLES_MAX = 2000
 
 /** Categories that show that an event is not a day off. */
-const MARKS = new Map<string, LeftOutReason>([
+const NON_HOLIDAY_CATEGORIES = new Map<string, LeftOutReason>([
   ['observance', 'observance'],
   ['observances', 'observance'],
   ['working day', 'working-day'],
@@ -36,7 +36,7 @@ export class Selection {
     })
     const excluded = namesMatching(allNames, exclude, message => this.warnings.push(`exclude ${message}`))
     const explicit = new Set(include.map(normalized))
-    const marks = namesByEvent.map(names => names.slice(1).find(name => MARKS.has(name)))
+    const marks = namesByEvent.map(names => names.slice(1).find(name => NON_HOLIDAY_CATEGORIES.has(name)))
     // If a file contains only observances or only working days, the user must want those days, so they are imported.
     const isMixed = new Set(marks).size > 1
     return events.filter((event, i) => {
@@ -45,7 +45,7 @@ export class Selection {
       else if (include.length > 0 && !names.some(name => included.has(name)))
         this.record(event, 'not-included')
       else if (isMixed && mark !== undefined && !explicit.has(mark) && !explicit.has(names[0]!))
-        this.record(event, MARKS.get(mark)!)
+        this.record(event, NON_HOLIDAY_CATEGORIES.get(mark)!)
       else return true
       return false
     })
@@ -54,11 +54,16 @@ export class Selection {
   record(event: EventLabel, outcome: LeftOutReason | 'taken'): void {
     const groups = this.#groups.get(outcome) ?? new Map<string, EventGroup>()
     this.#groups.set(outcome, groups)
-    const title = titleOf(event.title)
+    const title = sanitizeTitle(event.title)
     const known = groups.get(title)
     if (known !== undefined) groups.set(title, { ...known, count: known.count + 1 })
     else if (groups.size < TITLES_MAX)
-      groups.set(title, { title, count: 1, line: event.line, categories: event.categories.map(titleOf) })
+      groups.set(title, {
+        title,
+        count: 1,
+        line: event.line,
+        categories: event.categories.map(sanitizeTitle),
+      })
   }
 
   report(): CalendarReport {
@@ -94,15 +99,15 @@ function namesMatching(
     const pieces = wanted.split(/\*+/)
     // The report shortens long titles, and a title copied from the report must match.
     const matching = names.filter(
-      name => matches(name, pieces) || (name.startsWith(wanted) && titleOf(name) === wanted),
+      name => matches(name, pieces) || (name.startsWith(wanted) && sanitizeTitle(name) === wanted),
     )
     for (const name of matching) found.add(name)
     if (matching.length > 0) continue
     const near = names.find(name => name.includes(wanted)) ?? nearest(wanted, names.slice(0, 200))
     const hint = near
-      ? `Did you mean '${titleOf(near)}'?`
+      ? `Did you mean '${sanitizeTitle(near)}'?`
       : 'Use a whole title or category, or * as a wildcard.'
-    unmatched(`'${titleOf(pattern)}' matches no title or category. ${hint}`)
+    unmatched(`'${sanitizeTitle(pattern)}' matches no title or category. ${hint}`)
   }
   return found
 }

@@ -6,7 +6,7 @@
  */
 
 import { quartzTimes, SIX_FIELDS } from './dialects.ts'
-import { type OurSchedule, type Translation, translateTimes, tryParse } from './our-schedule.ts'
+import { type TranslatedSchedule, type Translation, translateTimes, tryParse } from './our-schedule.ts'
 
 const [HOUR, DAY, MONTH, WEEKDAY] = [2, 3, 4, 5]
 const YEAR = /^(?:\*|\?|[12]\d{3}(?:[-/,]\d{1,4})*)$/
@@ -15,29 +15,29 @@ const YEAR = /^(?:\*|\?|[12]\d{3}(?:[-/,]\d{1,4})*)$/
  * Translates a foreign cron pattern, or returns undefined if it is not recognized. `hasTz` is true if the task sets
  * `tz`.
  */
-export function ofCronFields(
+export function translateCronFields(
   given: readonly string[],
-  isZoned: boolean,
+  hasTz: boolean,
   isEventBridge = false,
 ): Translation | undefined {
   if (given.length < 5 || given.length > 7) return undefined
   const fields = given.map(field => field.toLowerCase())
-  const hasMark = fields.includes('?')
+  const hasQuestionMark = fields.includes('?')
   const endsWithYear =
     fields.length === 6 &&
     (isEventBridge || fields[2] === '?' || fields[4] === '?' || /^[12]\d{3}/.test(fields[5] ?? ''))
   const year = endsWithYear || fields.length === 7 ? fields.pop() : undefined
   if (year !== undefined && !YEAR.test(year)) return undefined
   if (fields.length === 5) fields.unshift('0')
-  if (fields.some(isHash)) return ofHashes(fields)
+  if (fields.some(isHash)) return translateJenkinsHashes(fields)
   // Sunday is 1 only if there is a `?` and a year. Spring also uses `?`, but has no year field and numbers Sunday 0.
-  const sunday = hasMark && year !== undefined ? 1 : 0
+  const sunday = hasQuestionMark && year !== undefined ? 1 : 0
   if (fields.some(isAmbiguous)) return undefined
   const times = tryParse(() => quartzTimes([...fields, year?.replace('?', '*') ?? '*'], 'UTC', sunday))
   if (times === undefined) return undefined
   // Schedulers disagree on how the day fields combine if one of them is a star with a step.
   if (times.days && times.weekdays && [DAY, WEEKDAY].some(i => fields[i]?.startsWith('*'))) return undefined
-  return translateTimes({ ...times, isEither: true }, isZoned)
+  return translateTimes({ ...times, isEither: true }, hasTz)
 }
 
 /** A step that is wider than its field, or a `?` outside the day fields, has no certain meaning. */
@@ -52,21 +52,21 @@ function isAmbiguous(field: string, index: number): boolean {
  * with seconds first and `?` as the day of the month may come from Spring (Sunday is 0) or Quartz (Sunday is 1). A
  * weekday of 0 rules out Quartz, and weekday names mean the same in both.
  */
-export function asQuartzMeansIt(pattern: string): string | undefined {
+export function quartzInterpretation(pattern: string): string | undefined {
   const fields = pattern.trim().split(/\s+/)
   const numbers = (fields[WEEKDAY] ?? '').replace(/[#/]\d+/g, '')
   if (fields.length !== 6 || fields[DAY] !== '?' || !/[1-7]/.test(numbers) || numbers.includes('0'))
     return undefined
-  const ours = ofCronFields([...fields, '*'], false)
-  return ours !== undefined && 'cron' in ours ? ours.cron : undefined
+  const translated = translateCronFields([...fields, '*'], false)
+  return translated !== undefined && 'cron' in translated ? translated.cron : undefined
 }
 
 /** Joins the fields into a pattern. Omits a seconds field of 0, and replaces `?` and the 0 in `0/5` with a star. */
-function written(fields: readonly string[]): string {
-  const ours = fields.map((field, i) =>
+function joinFields(fields: readonly string[]): string {
+  const translated = fields.map((field, i) =>
     (i <= HOUR ? field.replace(/^0\/(?=\d+$)/, '*/') : field).replace(/^\?$/, '*'),
   )
-  return (ours[0] === '0' ? ours.slice(1) : ours).join(' ')
+  return (translated[0] === '0' ? translated.slice(1) : translated).join(' ')
 }
 
 const UNITS = ['s', 'm', 'h', 'd'] as const
@@ -77,17 +77,17 @@ function isHash(field: string): boolean {
 }
 
 /** Translates Jenkins's `H`. If a field and all smaller fields use `H`, a jitter of the same span is equivalent. */
-function ofHashes(fields: readonly string[]): Translation | undefined {
-  const ours = [...fields]
-  let jitter: OurSchedule['jitter']
-  let isWhole = true
+function translateJenkinsHashes(fields: readonly string[]): Translation | undefined {
+  const translated = [...fields]
+  let jitter: TranslatedSchedule['jitter']
+  let canUseJitter = true
   for (const [i, field] of fields.entries()) {
     if (i === 0 && field === '0') continue
     const parts = HASH.exec(field)
     if (parts === null) {
       if (isHash(field)) return undefined
       // A `*` in the day or month field does not prevent translating an `H` in the weekday field.
-      if (field !== '*' || i < DAY) isWhole = false
+      if (field !== '*' || i < DAY) canUseJitter = false
       continue
     }
     const [, low, high, step] = parts
@@ -95,16 +95,18 @@ function ofHashes(fields: readonly string[]): Translation | undefined {
     // Jenkins picks only from the first 28 days of the month.
     const [from, to] = [Number(low ?? min), Number(high ?? (i === DAY ? 28 : max))]
     if (from > to || from < min || to > max) return undefined
-    ours[i] = step === undefined ? `${from}` : low === undefined ? `*/${step}` : `${from}-${to}/${step}`
+    translated[i] = step === undefined ? `${from}` : low === undefined ? `*/${step}` : `${from}-${to}/${step}`
     const length = Math.min(Number(step ?? Number.POSITIVE_INFINITY), to - from + 1)
-    if (i === MONTH) isWhole = false
+    if (i === MONTH) canUseJitter = false
     jitter = `${length}${i === WEEKDAY ? 'd' : UNITS[i]}`
-    if (!isWhole) {
-      const example = written(ours.map((each, at) => (isHash(each) ? String(SIX_FIELDS[at]!.min) : each)))
+    if (!canUseJitter) {
+      const example = joinFields(
+        translated.map((each, at) => (isHash(each) ? String(SIX_FIELDS[at]!.min) : each)),
+      )
       return {
         instead: `replace Jenkins's H with a fixed value, as in cron: '${example}'`,
       }
     }
   }
-  return { cron: written(ours), jitter }
+  return { cron: joinFields(translated), jitter }
 }

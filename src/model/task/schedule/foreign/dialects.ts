@@ -5,7 +5,7 @@
 
 import { CarillonError } from '../../../../errors.ts'
 import { CRON_MACROS } from '../cron.ts'
-import { range, sorted, type Times, type Weekday } from './times.ts'
+import { range, type ScheduleFields, sorted, type Weekday } from './times.ts'
 
 interface Field {
   readonly name: string
@@ -45,16 +45,16 @@ const PARSER_MACROS = new Map([
  * Parses a Kubernetes CronJob schedule. A day field is unrestricted if it contains a star without a step. At daylight
  * saving transitions, missing times are skipped and repeated times run twice.
  */
-export function kubernetesTimes(pattern: string, tz: string): Times {
-  const [minute = '', hour = '', day = '', month = '', weekday = ''] = fieldsOf(
+export function kubernetesTimes(pattern: string, tz: string): ScheduleFields {
+  const [minute = '', hour = '', day = '', month = '', weekday = ''] = splitFields(
     CRON_MACROS.get(pattern) ?? pattern,
     5,
   )
-  const isOpen = (text: string): boolean => /(?:^|,)[*?](?:\/1)?(?:,|$)/.test(text)
+  const isUnrestricted = (text: string): boolean => /(?:^|,)[*?](?:\/1)?(?:,|$)/.test(text)
   return {
-    ...clockOf('0', minute, hour, month),
-    days: isOpen(day) ? undefined : valuesOf(day, DAY),
-    weekdays: isOpen(weekday) ? undefined : eachOf(valuesOf(weekday, ZERO_BASED_WEEKDAY)),
+    ...parseTimeAndMonth('0', minute, hour, month),
+    days: isUnrestricted(day) ? undefined : parseField(day, DAY),
+    weekdays: isUnrestricted(weekday) ? undefined : toWeekdays(parseField(weekday, ZERO_BASED_WEEKDAY)),
     isEither: true,
     tz,
     dst: { gap: 'skip', overlap: 'both' },
@@ -64,8 +64,8 @@ export function kubernetesTimes(pattern: string, tz: string): Times {
 /**
  * Parses the inside of an EventBridge `cron(…)` expression. The year is last, Sunday is 1, and one day field is `?`.
  */
-export function eventBridgeTimes(pattern: string, tz: string): Times {
-  const fields = fieldsOf(pattern, 6)
+export function eventBridgeTimes(pattern: string, tz: string): ScheduleFields {
+  const fields = splitFields(pattern, 6)
   const [, , day, , weekday] = fields
   if ((day === '?') === (weekday === '?'))
     throw new CarillonError(
@@ -76,7 +76,7 @@ export function eventBridgeTimes(pattern: string, tz: string): Times {
 }
 
 /** Parses Quartz syntax: seconds first, an optional year, and ranges that may wrap around. `sunday` is 1 in Quartz and EventBridge, and 0 in Spring. */
-export function quartzTimes(fields: readonly string[], tz: string, sunday: 0 | 1): Times {
+export function quartzTimes(fields: readonly string[], tz: string, sunday: 0 | 1): ScheduleFields {
   const [second = '', minute = '', hour = '', day = '', month = '', weekday = '', year = '*'] = fields
   // In Quartz, a lone L is Saturday. In Spring, 7 is a second number for Sunday.
   const weekdays =
@@ -85,13 +85,13 @@ export function quartzTimes(fields: readonly string[], tz: string, sunday: 0 | 1
       : weekday.replace(/(?:0|sun)-7/gi, '0-6').replace(/(?<![/#])7/g, '0')
   const isWorkday = /^[^,]+w$/i.test(day)
   return {
-    ...clockOf(second, minute, hour, month, true),
-    days: /^[*?]$/.test(day) ? undefined : daysOf(isWorkday ? day.slice(0, -1) : day, true),
+    ...parseTimeAndMonth(second, minute, hour, month, true),
+    days: /^[*?]$/.test(day) ? undefined : parseDays(isWorkday ? day.slice(0, -1) : day, true),
     isWorkday,
     weekdays: /^[*?]$/.test(weekday)
       ? undefined
-      : weekdaysOf(weekdays, { ...WEEKDAY, min: sunday, max: sunday + 6, wraps: true }),
-    years: year === '*' ? undefined : valuesOf(year, { name: 'year', min: 1970, max: 2199 }),
+      : parseWeekdays(weekdays, { ...WEEKDAY, min: sunday, max: sunday + 6, wraps: true }),
+    years: year === '*' ? undefined : parseField(year, { name: 'year', min: 1970, max: 2199 }),
     tz,
     dst: { gap: 'skip', overlap: 'first' },
   }
@@ -101,14 +101,18 @@ export function quartzTimes(fields: readonly string[], tz: string, sunday: 0 | 1
  * Parses the dialect of the cron-parser package, which BullMQ, pg-boss and Agenda use. An hour that repeats when
  * daylight saving ends runs twice only if the pattern matches every hour.
  */
-export function cronParserTimes(pattern: string, tz: string, gap: Times['dst']['gap'] = 'shift'): Times {
-  const fields = fieldsOf(PARSER_MACROS.get(pattern) ?? pattern, 5, 6)
+export function cronParserTimes(
+  pattern: string,
+  tz: string,
+  gap: ScheduleFields['dst']['gap'] = 'shift',
+): ScheduleFields {
+  const fields = splitFields(PARSER_MACROS.get(pattern) ?? pattern, 5, 6)
   const [second = '', minute = '', hour = '', day = '', month = '', weekday = ''] = ['0', ...fields].slice(-6)
-  const clock = clockOf(second, minute, hour, month)
+  const clock = parseTimeAndMonth(second, minute, hour, month)
   return {
     ...clock,
-    days: /^[*?]$/.test(day) ? undefined : daysOf(day),
-    weekdays: /^[*?]$/.test(weekday) ? undefined : weekdaysOf(weekday, WEEKDAY),
+    days: /^[*?]$/.test(day) ? undefined : parseDays(day),
+    weekdays: /^[*?]$/.test(weekday) ? undefined : parseWeekdays(weekday, WEEKDAY),
     isEither: true,
     tz,
     dst: { gap, overlap: clock.hours.length === 24 ? 'both' : 'first' },
@@ -116,12 +120,12 @@ export function cronParserTimes(pattern: string, tz: string, gap: Times['dst']['
 }
 
 /** Parses a Graphile Worker pattern, which is always in UTC. A day field is unrestricted if it matches every value. */
-export function graphileTimes(pattern: string): Times {
-  const [minute = '', hour = '', day = '', month = '', weekday = ''] = fieldsOf(pattern, 5)
-  const days = valuesOf(day, DAY)
-  const weekdays = eachOf(valuesOf(weekday.replace(/\*/g, '0-6'), WEEKDAY))
+export function graphileTimes(pattern: string): ScheduleFields {
+  const [minute = '', hour = '', day = '', month = '', weekday = ''] = splitFields(pattern, 5)
+  const days = parseField(day, DAY)
+  const weekdays = toWeekdays(parseField(weekday.replace(/\*/g, '0-6'), WEEKDAY))
   return {
-    ...clockOf('0', minute, hour, month),
+    ...parseTimeAndMonth('0', minute, hour, month),
     days: days.length === 31 ? undefined : days,
     weekdays: weekdays.length === 7 ? undefined : weekdays,
     isEither: true,
@@ -130,49 +134,49 @@ export function graphileTimes(pattern: string): Times {
   }
 }
 
-function fieldsOf(pattern: string, ...counts: readonly number[]): string[] {
+function splitFields(pattern: string, ...counts: readonly number[]): string[] {
   const fields = pattern.trim().split(/\s+/)
   if (counts.includes(fields.length)) return fields
   throw new CarillonError('INVALID', `'${pattern}' is not a cron pattern with ${counts.join(' or ')} fields.`)
 }
 
-function clockOf(
+function parseTimeAndMonth(
   second: string,
   minute: string,
   hour: string,
   month: string,
   wraps = false,
-): Pick<Times, 'seconds' | 'minutes' | 'hours' | 'months'> {
+): Pick<ScheduleFields, 'seconds' | 'minutes' | 'hours' | 'months'> {
   return {
-    seconds: valuesOf(second, { ...SECOND, wraps }),
-    minutes: valuesOf(minute, { ...MINUTE, wraps }),
-    hours: valuesOf(hour, { ...HOUR, wraps }),
-    months: valuesOf(month, { ...MONTH, wraps }),
+    seconds: parseField(second, { ...SECOND, wraps }),
+    minutes: parseField(minute, { ...MINUTE, wraps }),
+    hours: parseField(hour, { ...HOUR, wraps }),
+    months: parseField(month, { ...MONTH, wraps }),
   }
 }
 
-function daysOf(text: string, wraps = false): number[] {
+function parseDays(text: string, wraps = false): number[] {
   return sorted(
     text.split(',').flatMap(item => {
       const last = /^l(?:-(\d\d?))?$/i.exec(item)
-      return last === null ? valuesOf(item, { ...DAY, wraps }) : [-1 - Number(last[1] ?? 0)]
+      return last === null ? parseField(item, { ...DAY, wraps }) : [-1 - Number(last[1] ?? 0)]
     }),
   )
 }
 
-function weekdaysOf(text: string, field: Field): Weekday[] {
+function parseWeekdays(text: string, field: Field): Weekday[] {
   return text.split(',').flatMap(item => {
     const [, days = '', last, nth = '0'] = /^(.*?)(?:(l)|#([1-5]))?$/i.exec(item) ?? []
-    const values = valuesOf(days, field).map(value => value - field.min)
-    return eachOf(values, last === undefined ? Number(nth) : -1)
+    const values = parseField(days, field).map(value => value - field.min)
+    return toWeekdays(values, last === undefined ? Number(nth) : -1)
   })
 }
 
-function eachOf(values: readonly number[], nth = 0): Weekday[] {
+function toWeekdays(values: readonly number[], nth = 0): Weekday[] {
   return sorted(values.map(value => value % 7)).map(weekday => ({ weekday, nth }))
 }
 
-function valuesOf(text: string, { name, min, max, names = '', wraps = false }: Field): number[] {
+function parseField(text: string, { name, min, max, names = '', wraps = false }: Field): number[] {
   const numberOf = (word: string): number => {
     const index = names.split(' ').indexOf(word.toLowerCase())
     return /^\d+$/.test(word) ? Number(word) : index < 0 ? Number.NaN : min + index

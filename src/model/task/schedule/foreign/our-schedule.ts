@@ -1,9 +1,9 @@
 /** Another scheduler's schedule as Carillon task options, for error hints. */
 
 import { isCarillonError } from '../../../../errors.ts'
-import { optionsOf, runsOf, type Times } from './times.ts'
+import { consecutiveGroups, type ScheduleFields, toScheduleOptions } from './times.ts'
 
-export interface OurSchedule {
+export interface TranslatedSchedule {
   readonly tz?: string | undefined
   readonly cron?: string | undefined
   readonly rrule?: string | undefined
@@ -16,7 +16,7 @@ export interface OurSchedule {
 }
 
 /** The equivalent Carillon options, or a suggested workaround if the options cannot express the schedule. */
-export type Translation = OurSchedule | { readonly instead: string }
+export type Translation = TranslatedSchedule | { readonly instead: string }
 
 /** Returns undefined if `parse` rejects its input. */
 export function tryParse<T>(parse: () => T): T | undefined {
@@ -29,17 +29,17 @@ export function tryParse<T>(parse: () => T): T | undefined {
 }
 
 /** Converts everything but the time zone. If `hasTz` is true, `start` and `end` are written as local times. */
-export function translateTimes(times: Times, isZoned: boolean): Translation {
-  const { cron, rrule } = optionsOf(times)
+export function translateTimes(times: ScheduleFields, hasTz: boolean): Translation {
+  const { cron, rrule } = toScheduleOptions(times)
   const { years } = times
   if (cron === undefined)
     return { instead: `no cron pattern can express this schedule. Use rrule, like '${rrule}'` }
   if (years === undefined) return { cron }
-  if (runsOf(years).length > 1)
+  if (consecutiveGroups(years).length > 1)
     return {
       instead: `cron patterns have no year field. Create one task per year, with cron: '${cron}' and the options \`start\` and \`end\``,
     }
-  const offset = isZoned ? '' : 'Z'
+  const offset = hasTz ? '' : 'Z'
   return {
     cron,
     start: `${years[0]}-01-01T00:00:00${offset}`,

@@ -8,7 +8,7 @@ export interface Weekday {
 }
 
 /** The values that each field of a schedule matches, as sorted lists. */
-export interface Times {
+export interface ScheduleFields {
   readonly seconds: readonly number[]
   readonly minutes: readonly number[]
   readonly hours: readonly number[]
@@ -34,7 +34,7 @@ export function sorted(values: readonly number[]): number[] {
 }
 
 /** Splits sorted values into runs of consecutive numbers. */
-export function runsOf(values: readonly number[]): number[][] {
+export function consecutiveGroups(values: readonly number[]): number[][] {
   const runs: number[][] = []
   for (const value of values)
     if (runs.at(-1)?.at(-1) === value - 1) runs.at(-1)?.push(value)
@@ -43,10 +43,15 @@ export function runsOf(values: readonly number[]): number[][] {
 }
 
 /** Returns a cron pattern if one can express `times`, and a recurrence rule otherwise. Ignores the years. */
-export function optionsOf(times: Times): { cron?: string; rrule?: string; tz: string; dst?: Times['dst'] } {
+export function toScheduleOptions(times: ScheduleFields): {
+  cron?: string
+  rrule?: string
+  tz: string
+  dst?: ScheduleFields['dst']
+} {
   const { seconds, minutes, hours, months, tz, dst } = times
   const zone = tz === 'UTC' ? { tz } : { tz, dst }
-  const { days, weekdays } = withoutWeeks(times)
+  const { days, weekdays } = toNthWeekdays(times)
   if (days !== undefined && weekdays !== undefined && times.isEither !== true) {
     const names = new Set(weekdays.map(({ weekday }) => 'SUMOTUWETHFRSA'.slice(weekday * 2, weekday * 2 + 2)))
     const month = months.length === 12 ? '' : `BYMONTH=${months};`
@@ -65,7 +70,7 @@ export function optionsOf(times: Times): { cron?: string; rrule?: string; tz: st
 }
 
 /** Rewrites a condition such as "a Monday in days 8 to 14" as "the second Monday", which cron can express. */
-function withoutWeeks(times: Times): Pick<Times, 'days' | 'weekdays'> {
+function toNthWeekdays(times: ScheduleFields): Pick<ScheduleFields, 'days' | 'weekdays'> {
   const { days, weekdays, isEither } = times
   const [first = 0] = days ?? []
   const isWeek = days?.length === 7 && days[6] === first + 6 && (first % 7 === 1 || first === -7)
@@ -85,7 +90,7 @@ function listText(values: readonly number[]): string {
   const isStepped = values.length > 4 && second - first > 1
   if (isStepped && String(values) === String(range(first, last, second - first)))
     return `${first}-${last}/${second - first}`
-  return String(runsOf(values).map(run => (run.length > 2 ? `${run[0]}-${run.at(-1)}` : run)))
+  return String(consecutiveGroups(values).map(run => (run.length > 2 ? `${run[0]}-${run.at(-1)}` : run)))
 }
 
 /** Formats the day-of-month field. It avoids a star, which would require a day to match the weekday field as well. */

@@ -6,9 +6,9 @@
 
 import { parseCron } from '../cron.ts'
 import { parseDuration } from '../duration.ts'
-import { ofCronFields } from './cron-fields.ts'
+import { translateCronFields } from './cron-fields.ts'
 import { onCalendarTimes } from './on-calendar.ts'
-import { type OurSchedule, type Translation, translateTimes, tryParse } from './our-schedule.ts'
+import { type TranslatedSchedule, type Translation, translateTimes, tryParse } from './our-schedule.ts'
 
 const LENGTH_MAX = 512
 const ORDER = ['tz', 'cron', 'rrule', 'every', 'at', 'start', 'end', 'max', 'jitter'] as const
@@ -22,12 +22,12 @@ const MONTHS: Readonly<Record<string, number>> = { month: 1, quarter: 3, year: 1
  * Returns a hint such as `write every: '5 minutes'`, or undefined if the syntax is not recognized. `hasTz` is true if
  * the task sets `tz`.
  */
-export function oursInWords(text: unknown, isZoned = false): string | undefined {
-  const ours = translated(text, isZoned)
-  if (ours === undefined) return undefined
-  if ('instead' in ours) return ours.instead
+export function foreignScheduleHint(text: unknown, hasTz = false): string | undefined {
+  const translation = tryTranslate(text, hasTz)
+  if (translation === undefined) return undefined
+  if ('instead' in translation) return translation.instead
   const parts = ORDER.flatMap(name => {
-    const value = ours[name]
+    const value = translation[name]
     return value === undefined ? [] : [`${name}: ${typeof value === 'number' ? value : `'${value}'`}`]
   })
   return `write ${parts.join(', ')}`
@@ -37,19 +37,24 @@ export function oursInWords(text: unknown, isZoned = false): string | undefined 
  * Translates a schedule into five crontab fields, or returns undefined if they cannot express it. A crontab has no
  * options such as `jitter`, so Jenkins's `H` becomes the random range `~`.
  */
-export function inCrontab(text: string): string | undefined {
+export function toCrontabFields(text: string): string | undefined {
   const hashed = text.replace(
     /(?<=^|\s)H(?:\((\d+)-(\d+)\))?(?=[\s/]|$)/g,
     (_, from = '', to = '') => `${from}~${to}`,
   )
   if (hashed !== text) return hashed.split(/\s+/).length === 5 ? hashed : undefined
-  const ours = translated(text, true)
-  if (ours === undefined || 'instead' in ours || ours.tz !== undefined || ours.start !== undefined)
+  const translation = tryTranslate(text, true)
+  if (
+    translation === undefined ||
+    'instead' in translation ||
+    translation.tz !== undefined ||
+    translation.start !== undefined
+  )
     return undefined
   // Remove a seconds field of 0.
-  const cron = ours.cron?.replace(/^0 (?=\S+(?: \S+){4}$)/, '')
-  if (ours.every === undefined) return cron?.split(' ').length === 6 ? undefined : cron
-  const minutes = parseDuration(ours.every, 'every') / 60_000
+  const cron = translation.cron?.replace(/^0 (?=\S+(?: \S+){4}$)/, '')
+  if (translation.every === undefined) return cron?.split(' ').length === 6 ? undefined : cron
+  const minutes = parseDuration(translation.every, 'every') / 60_000
   if (Number.isInteger(minutes) && 60 % minutes === 0)
     return minutes === 60 ? '0 * * * *' : `*/${minutes} * * * *`
   const hours = minutes / 60
@@ -57,49 +62,49 @@ export function inCrontab(text: string): string | undefined {
   return undefined
 }
 
-function translated(text: unknown, isZoned: boolean): Translation | undefined {
+function tryTranslate(text: unknown, hasTz: boolean): Translation | undefined {
   if (typeof text !== 'string' || text.length > LENGTH_MAX) return undefined
-  const found = schedule(text.trim().replace(/^(["'])(.*)\1$/s, '$2'), isZoned)
+  const found = translateSchedule(text.trim().replace(/^(["'])(.*)\1$/s, '$2'), hasTz)
   // The translated pattern may still be invalid because of errors in other fields.
   const isUsable = found === undefined || 'instead' in found || found.cron === undefined || isCron(found.cron)
   return isUsable ? found : undefined
 }
 
-function schedule(text: string, isZoned: boolean): Translation | undefined {
+function translateSchedule(text: string, hasTz: boolean): Translation | undefined {
   if (isCron(text)) return { cron: text }
   const zoned = ZONED.exec(text)
   if (zoned !== null) {
     const [, tz, rest = ''] = zoned
-    const inner: Translation | undefined = schedule(rest, true)
+    const inner: Translation | undefined = translateSchedule(rest, true)
     return inner === undefined || 'instead' in inner || inner.every !== undefined ? inner : { tz, ...inner }
   }
   const call = /^(cron|rate|at)\((.*)\)$/i.exec(text)
   const inner = call?.[2]?.trim() ?? ''
-  if (call?.[1]?.toLowerCase() === 'cron') return ofCronFields(inner.split(/\s+/), isZoned, true)
-  if (call?.[1]?.toLowerCase() === 'at') return instant(inner, isZoned)
-  if (call !== null) return interval(inner)
-  if (/^\d{4}-\d\d-\d\d/.test(text) && !text.includes('*')) return instant(text, isZoned)
+  if (call?.[1]?.toLowerCase() === 'cron') return translateCronFields(inner.split(/\s+/), hasTz, true)
+  if (call?.[1]?.toLowerCase() === 'at') return translateTimestamp(inner, hasTz)
+  if (call !== null) return translateInterval(inner)
+  if (/^\d{4}-\d\d-\d\d/.test(text) && !text.includes('*')) return translateTimestamp(text, hasTz)
   if (/\bFREQ=/i.test(text)) return { rrule: text.replace(/\s+/g, ' ') }
-  const known = interval(text.replace(/^@?every\s+/i, ''))
+  const known = translateInterval(text.replace(/^@?every\s+/i, ''))
   if (known !== undefined) return known
   if (/^weekly$/i.test(text))
     return { instead: "write cron: '0 0 * * 1' for Mondays, as systemd does, or '@weekly' for Sundays" }
   const macro = MACRO.exec(text)?.[1]
   if (macro !== undefined) return { cron: `@${macro.toLowerCase()}` }
-  return ofOnCalendar(text, isZoned) ?? ofCronFields(text.split(/\s+/), isZoned)
+  return translateOnCalendar(text, hasTz) ?? translateCronFields(text.split(/\s+/), hasTz)
 }
 
-function ofOnCalendar(text: string, isZoned: boolean): Translation | undefined {
+function translateOnCalendar(text: string, hasTz: boolean): Translation | undefined {
   // `@5` is more likely a mistyped macro than a systemd timestamp.
   if (text.startsWith('@')) return undefined
   const times = tryParse(() => onCalendarTimes(text.replace(/^OnCalendar\s*=\s*/i, ''), tz => tz ?? ''))
   if (times === undefined) return undefined
-  if (times.tz === '') return translateTimes(times, isZoned)
+  if (times.tz === '') return translateTimes(times, hasTz)
   return ZONE_NAME.test(times.tz) ? { ...translateTimes(times, true), tz: times.tz } : undefined
 }
 
-function instant(text: string, isZoned: boolean): OurSchedule {
-  const isLocal = /T\d\d:\d\d(?::\d\d)?$/.test(text) && !isZoned
+function translateTimestamp(text: string, hasTz: boolean): TranslatedSchedule {
+  const isLocal = /T\d\d:\d\d(?::\d\d)?$/.test(text) && !hasTz
   return { at: isLocal ? `${text}Z` : text }
 }
 
@@ -107,17 +112,17 @@ function instant(text: string, isZoned: boolean): OurSchedule {
  * Translates an interval such as `5 minutes` or `one minute`. Months have no fixed length, so they become cron
  * patterns.
  */
-function interval(text: string): OurSchedule | undefined {
-  const written = text
+function translateInterval(text: string): TranslatedSchedule | undefined {
+  const normalized = text
     .toLowerCase()
     .replace(/^(?:an?|(?=[a-z]+$)) ?(?=[a-z])/, '1 ')
     .replace(/[a-z]+/g, word => (NUMBERS.includes(word) ? String(NUMBERS.indexOf(word)) : word))
-  const [, count, unit = ''] = /^(\d+) (month|quarter|year)s?$/.exec(written) ?? []
+  const [, count, unit = ''] = /^(\d+) (month|quarter|year)s?$/.exec(normalized) ?? []
   const months = Number(count) * (MONTHS[unit] ?? 0)
   if (months === 12) return { cron: '@yearly' }
   if (months > 0 && 12 % months === 0) return { cron: months === 1 ? '@monthly' : `0 0 1 */${months} *` }
   // Prefer the user's own spelling if it is a valid duration.
-  const every = [text, written].find(isDuration)
+  const every = [text, normalized].find(isDuration)
   return every === undefined ? undefined : { every }
 }
 

@@ -9,9 +9,9 @@
 import { CarillonError, isCarillonError } from '../../../../errors.ts'
 import type { CronSchedule } from '../schedule.ts'
 import { DAY_MS, localToInstant, zoneOf } from '../zone.ts'
-import { parseRule, parseStamp, type Rule, refusal, type Stamp } from './rule.ts'
-import { propertiesIn } from './rule-text.ts'
-import { RuleStepper, SLOT_S } from './stepper.ts'
+import { type IcsDateTime, parseIcsDateTime, parseRule, type Rule, ruleError } from './rule.ts'
+import { splitProperties } from './rule-text.ts'
+import { RuleStepper, SLOT_SECONDS } from './stepper.ts'
 
 /** Maximum length of a rule, which must fit into a definition together with calendar names and skips. */
 export const RRULE_LENGTH_MAX = 4000
@@ -19,28 +19,28 @@ const CACHE_MAX = 2048
 const NONE = Number.POSITIVE_INFINITY
 const EXAMPLE = "Write a rule like 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'."
 
-interface Lines {
+interface ParsedRuleSet {
   /** The normalized text that is stored, with one property per line. */
   readonly text: string
   readonly rule: Rule | undefined
-  readonly start: Stamp | undefined
-  readonly added: readonly Stamp[]
-  readonly excluded: readonly Stamp[]
+  readonly start: IcsDateTime | undefined
+  readonly added: readonly IcsDateTime[]
+  readonly excluded: readonly IcsDateTime[]
 }
 
 /** Validates a rule and returns its stored form. `tz` and `hasStart` describe the task. Throws INVALID for `field`. */
-export function keptRrule(
+export function normalizeRrule(
   given: string,
   { tz, hasStart }: { readonly tz: string | undefined; readonly hasStart: boolean },
   field: string,
 ): Omit<CronSchedule, 'dst'> {
   try {
-    const { text, rule, start } = readLines(given)
-    const own = start?.tz === 'UTC' ? undefined : start?.tz
-    if (own !== undefined && tz !== undefined && own !== tz)
-      throw refusal(`has a DTSTART in ${own}, but tz is ${tz}`, 'Remove one of the two time zones.')
+    const { text, rule, start } = parseRuleSet(given)
+    const startZone = start?.tz === 'UTC' ? undefined : start?.tz
+    if (startZone !== undefined && tz !== undefined && startZone !== tz)
+      throw ruleError(`has a DTSTART in ${startZone}, but tz is ${tz}`, 'Remove one of the two time zones.')
     if (rule !== undefined && start === undefined && !hasStart) checkWithoutStart(rule)
-    return { kind: 'cron', pattern: text, isRrule: true, tz: tz ?? own ?? 'UTC' }
+    return { kind: 'cron', pattern: text, isRrule: true, tz: tz ?? startZone ?? 'UTC' }
   } catch (cause) {
     if (!isCarillonError(cause)) throw cause
     const shown = String(given).replace(/\s+/g, ' ')
@@ -52,65 +52,65 @@ export function keptRrule(
 /** Rejects a rule without a start if it would take its COUNT origin or its weekday from the default of 1970-01-01. */
 function checkWithoutStart({ FREQ, COUNT, BYDAY, BYWEEKNO, BYMONTHDAY, BYYEARDAY }: Rule): void {
   if (COUNT !== undefined)
-    throw refusal(
+    throw ruleError(
       'has a COUNT but no start',
       `Add a DTSTART or the start option, or replace COUNT with max: ${COUNT}.`,
     )
   if ((FREQ === 'WEEKLY' || BYWEEKNO !== undefined) && (BYDAY ?? BYMONTHDAY ?? BYYEARDAY) === undefined)
-    throw refusal('names no day of the week', 'Add a day like BYDAY=MO, a DTSTART or the start option.')
+    throw ruleError('names no day of the week', 'Add a day like BYDAY=MO, a DTSTART or the start option.')
 }
 
-function readLines(given: string): Lines {
-  if (typeof given !== 'string' || given.trim() === '') throw refusal('is empty', EXAMPLE)
+function parseRuleSet(given: string): ParsedRuleSet {
+  if (typeof given !== 'string' || given.trim() === '') throw ruleError('is empty', EXAMPLE)
   if (given.length > RRULE_LENGTH_MAX)
-    throw refusal(
+    throw ruleError(
       `has ${given.length} characters`,
       `The limit is ${RRULE_LENGTH_MAX}. Move the dates into a calendar.`,
     )
   if (/^[\d*@]/.test(given.trim()) && !given.includes('='))
-    throw refusal('is not a recurrence rule', `Cron patterns belong in the cron option. ${EXAMPLE}`)
+    throw ruleError('is not a recurrence rule', `Cron patterns belong in the cron option. ${EXAMPLE}`)
   const texts: string[] = []
   const rules: Rule[] = []
-  const stamps = { DTSTART: [] as Stamp[], RDATE: [] as Stamp[], EXDATE: [] as Stamp[] }
-  for (const line of propertiesIn(given)) {
+  const stamps = { DTSTART: [] as IcsDateTime[], RDATE: [] as IcsDateTime[], EXDATE: [] as IcsDateTime[] }
+  for (const line of splitProperties(given)) {
     const [, written = 'RRULE', parameters = '', value = line] =
       /^([A-Z-]+)((?:;[^:]*)?):(.*)$/i.exec(line) ?? []
     const name = written.toUpperCase()
     if (name === 'RRULE') {
       if (!value.includes('='))
-        throw refusal(`has '${value.slice(0, 40)}', which is not a recurrence rule`, EXAMPLE)
+        throw ruleError(`has '${value.slice(0, 40)}', which is not a recurrence rule`, EXAMPLE)
       rules.push(parseRule(value))
       texts.push(value.toUpperCase())
       continue
     }
     if (!Object.hasOwn(stamps, name))
-      throw refusal(
+      throw ruleError(
         `has the unsupported property ${name.slice(0, 40)}`,
         'Expected DTSTART, RRULE, RDATE or EXDATE.',
       )
     const tz = /;TZID=([^;]*)/i.exec(parameters)?.[1]
     // For a period value (`start/end`), only the start is used.
     const values = value.split(',').map(each => each.replace(/\/.*/, '').toUpperCase())
-    stamps[name as keyof typeof stamps].push(...values.map(each => parseStamp(each, tz, name)))
+    stamps[name as keyof typeof stamps].push(...values.map(each => parseIcsDateTime(each, tz, name)))
     texts.push(`${name}${tz === undefined ? '' : `;TZID=${tz}`}:${values.join(',')}`)
   }
   if (rules.length > 1)
-    throw refusal(
+    throw ruleError(
       'has several rules',
       'Create one task per rule. Within a rule, separate the parts with semicolons.',
     )
-  if (stamps.DTSTART.length > 1) throw refusal('has DTSTART twice', 'Keep only one of them.')
-  if (rules.length + stamps.RDATE.length === 0) throw refusal('has neither a rule nor an RDATE', EXAMPLE)
+  if (stamps.DTSTART.length > 1) throw ruleError('has DTSTART twice', 'Keep only one of them.')
+  if (rules.length + stamps.RDATE.length === 0) throw ruleError('has neither a rule nor an RDATE', EXAMPLE)
   const lines =
     texts.length === 1 ? texts : texts.map(each => (each.includes('FREQ=') ? `RRULE:${each}` : each))
   const text = lines.join('\n')
-  if (text.length > RRULE_LENGTH_MAX) throw refusal('is too long', 'Move the dates into a calendar.')
+  if (text.length > RRULE_LENGTH_MAX) throw ruleError('is too long', 'Move the dates into a calendar.')
   return { text, rule: rules[0], start: stamps.DTSTART[0], added: stamps.RDATE, excluded: stamps.EXDATE }
 }
 
 /** Only a rule that fires at least once an hour keeps its pace when a missing hour is skipped and a repeated hour runs twice. */
 function isEveryHour({ FREQ, INTERVAL, BYHOUR, BYMINUTE }: Rule): boolean {
-  const stepSeconds = (SLOT_S[FREQ] ?? NONE) * INTERVAL
+  const stepSeconds = (SLOT_SECONDS[FREQ] ?? NONE) * INTERVAL
   return BYHOUR === undefined ? stepSeconds <= 3600 : stepSeconds < 3600 && BYMINUTE === undefined
 }
 
@@ -121,7 +121,7 @@ export function ruleSetOf(text: string, tz: string, start: number | undefined): 
   const key = `${tz} ${start} ${text}`
   let set = sets.get(key)
   if (set === undefined) {
-    set = new RuleSet(readLines(text), tz, start)
+    set = new RuleSet(parseRuleSet(text), tz, start)
     if (sets.size >= CACHE_MAX) sets.clear()
     sets.set(key, set)
   }
@@ -139,11 +139,12 @@ export class RuleSet {
   /** The EXDATE values, as local times, local days and timestamps. */
   readonly #excluded = { times: new Set<number>(), days: new Set<number>(), instants: new Set<number>() }
 
-  constructor({ rule, start, added, excluded }: Lines, tz: string, taskStart: number | undefined) {
-    const instantOf = (stamp: Stamp): number => localToInstant(stamp.local, stamp.tz ?? tz)
+  constructor({ rule, start, added, excluded }: ParsedRuleSet, tz: string, taskStart: number | undefined) {
+    const instantOf = (stamp: IcsDateTime): number => localToInstant(stamp.local, stamp.tz ?? tz)
     const localOf = (at: number): number => at + zoneOf(tz).segmentAt(at).offset
-    const isHere = (stamp: Stamp): boolean => (stamp.tz ?? tz) === tz
-    const given = start === undefined ? undefined : isHere(start) ? start.local : localOf(instantOf(start))
+    const isInTaskZone = (stamp: IcsDateTime): boolean => (stamp.tz ?? tz) === tz
+    const given =
+      start === undefined ? undefined : isInTaskZone(start) ? start.local : localOf(instantOf(start))
     const first = given ?? (taskStart === undefined ? 0 : localOf(taskStart))
     this.#from = first - DAY_MS
     const UNTIL = rule?.UNTIL
@@ -154,7 +155,7 @@ export class RuleSet {
     for (const stamp of excluded) {
       if (stamp.isDate) this.#excluded.days.add(stamp.local / DAY_MS)
       else this.#excluded.instants.add(instantOf(stamp))
-      if (!stamp.isDate && isHere(stamp)) this.#excluded.times.add(stamp.local)
+      if (!stamp.isDate && isInTaskZone(stamp)) this.#excluded.times.add(stamp.local)
     }
     // An RDATE without a time uses the rule's time of day.
     const example = this.#stepper?.nextLocal(first) ?? NONE
@@ -182,9 +183,9 @@ export class RuleSet {
   /**
    * Returns the first occurrence after `after`, including RDATEs. `nextOfRule` yields the rule's matches as timestamps.
    */
-  next(after: number, ofRule: (after: number) => number): number {
-    let found = ofRule(Math.max(after, this.#from))
-    while (this.#excluded.instants.has(found)) found = ofRule(found)
+  next(after: number, nextOfRule: (after: number) => number): number {
+    let found = nextOfRule(Math.max(after, this.#from))
+    while (this.#excluded.instants.has(found)) found = nextOfRule(found)
     return Math.min(found > this.#until ? NONE : found, this.#added.find(at => at > after) ?? NONE)
   }
 }

@@ -5,15 +5,15 @@
 
 import { ianaZoneOf } from '../windows-zones.ts'
 import { checkZone } from '../zone.ts'
-import { PART_NAMES, refusal } from './rule.ts'
+import { PART_NAMES, ruleError } from './rule.ts'
 
 const PROPERTY = /^(?:DT(?:START|END|STAMP)|(?:R|EX)(?:RULE|DATE)|DURATION|BEGIN|SUMMARY|UID)[:;=]/i
 const PART = new RegExp(`^(?:${PART_NAMES.join('|')}) ?=`, 'i')
 
 /** One string per property, without whitespace and with IANA zone names. Throws INVALID for an unknown zone. */
-export function propertiesIn(text: string): string[] {
+export function splitProperties(text: string): string[] {
   const dates: string[] = []
-  const words = unfolded(text.replace(/(?:\\r)?\\n/g, '\n'))
+  const words = unfoldLines(text.replace(/(?:\\r)?\\n/g, '\n'))
     .replace(/(?<=; *TZID=)(?:"([^"\n]*)"|[^;:\n]*(?=[;:]))/gi, (all, quoted?: string) =>
       zoneOfTzid(quoted ?? all),
     )
@@ -36,7 +36,7 @@ export function propertiesIn(text: string): string[] {
 }
 
 /** An indented line continues the previous line (RFC 5545, 3.1), unless it begins a property or a rule part. */
-function unfolded(text: string): string {
+function unfoldLines(text: string): string {
   let result = ''
   for (const line of text.split(/[\r\n]+/)) {
     const content = line.trim()
@@ -56,7 +56,7 @@ function zoneOfTzid(tzid: string): string {
   try {
     checkZone(tz)
   } catch (error) {
-    throw refusal('has an unknown TZID', (error as Error).message)
+    throw ruleError('has an unknown TZID', (error as Error).message)
   }
   return tz
 }

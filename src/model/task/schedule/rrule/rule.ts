@@ -7,7 +7,7 @@ import { civilFromDays, DAY_MS, daysFromCivil } from '../zone.ts'
 const FREQUENCIES = ['SECONDLY', 'MINUTELY', 'HOURLY', 'DAILY', 'WEEKLY', 'MONTHLY', 'YEARLY'] as const
 export type Frequency = (typeof FREQUENCIES)[number]
 
-export interface Stamp {
+export interface IcsDateTime {
   /** The wall-clock time, in the numeric form that zone.ts uses for local times. */
   readonly local: number
   readonly isDate: boolean
@@ -16,7 +16,7 @@ export interface Stamp {
 }
 
 /** The allowed range of each numeric list. Negative values count from the end, and lists that allow them exclude 0. */
-const LISTS = {
+const LIST_RANGES = {
   BYSECOND: [0, 59],
   BYMINUTE: [0, 59],
   BYHOUR: [0, 23],
@@ -26,14 +26,14 @@ const LISTS = {
   BYMONTH: [1, 12],
   BYSETPOS: [-366, 366],
 } as const
-type ListName = keyof typeof LISTS
+type ListName = keyof typeof LIST_RANGES
 
 /** A parsed recurrence rule. Its numeric lists are sorted. */
 export interface Rule extends Readonly<Partial<Record<ListName, readonly number[]>>> {
   readonly FREQ: Frequency
   readonly INTERVAL: number
   readonly COUNT?: number
-  readonly UNTIL?: Stamp
+  readonly UNTIL?: IcsDateTime
   /** The first day of a week; 0 is Sunday. */
   readonly WKST: number
   /** The matching weekdays. An `nth` of 0 means every such weekday in the period. */
@@ -41,7 +41,7 @@ export interface Rule extends Readonly<Partial<Record<ListName, readonly number[
 }
 
 const WEEKDAYS = ['SU', 'MO', 'TU', 'WE', 'TH', 'FR', 'SA']
-export const PART_NAMES = ['FREQ', 'INTERVAL', 'COUNT', 'UNTIL', 'WKST', 'BYDAY', ...Object.keys(LISTS)]
+export const PART_NAMES = ['FREQ', 'INTERVAL', 'COUNT', 'UNTIL', 'WKST', 'BYDAY', ...Object.keys(LIST_RANGES)]
 /** COUNT is limited because finding the last occurrence requires iterating over all of them. */
 const COUNT_MAX = 10_000
 const INTERVAL_MAX = 1_000_000
@@ -54,84 +54,84 @@ export function parseRule(text: string): Rule {
   for (const part of text.toUpperCase().split(';')) {
     if (part === '') continue
     const [, name = part, value = ''] = /^([^=]*)=(.*)$/.exec(part) ?? []
-    if (parts.has(name)) throw refusal(`has ${name} twice`, 'Write the values as one comma-separated list.')
-    parts.set(name, partOf(name, value))
+    if (parts.has(name)) throw ruleError(`has ${name} twice`, 'Write the values as one comma-separated list.')
+    parts.set(name, parsePart(name, value))
   }
   if (!parts.has('FREQ'))
-    throw refusal('has no FREQ', `Begin the rule with one of FREQ=${FREQUENCIES.join(', ')}.`)
+    throw ruleError('has no FREQ', `Begin the rule with one of FREQ=${FREQUENCIES.join(', ')}.`)
   const rule = { INTERVAL: 1, WKST: 1, ...Object.fromEntries(parts) } as Rule
-  checkTogether(rule)
+  checkCombinations(rule)
   return rule
 }
 
-function partOf(name: string, value: string): unknown {
-  const wrong = (hint: string): CarillonError => refusal(`has ${name}=${value.slice(0, 40)}`, hint)
-  const whole = (text: string, least: number, most: number, more = ''): number => {
+function parsePart(name: string, value: string): unknown {
+  const invalidPart = (hint: string): CarillonError => ruleError(`has ${name}=${value.slice(0, 40)}`, hint)
+  const parseInteger = (text: string, min: number, max: number, more = ''): number => {
     const number = /^[+-]?\d+$/.test(text) ? Number(text) : Number.NaN
-    if (number >= least && number <= most && (least >= 0 || number !== 0)) return number
-    const ends = least < 0 ? `1 to ${most}, or -1 to ${least} from the end` : `${least} to ${most}`
-    throw wrong(`Expected ${ends}${more}.`)
+    if (number >= min && number <= max && (min >= 0 || number !== 0)) return number
+    const ends = min < 0 ? `1 to ${max}, or -1 to ${min} from the end` : `${min} to ${max}`
+    throw invalidPart(`Expected ${ends}${more}.`)
   }
   const weekday = (text: string): number => {
     if (WEEKDAYS.includes(text)) return WEEKDAYS.indexOf(text)
-    throw wrong(
+    throw invalidPart(
       'Expected a comma-separated list of MO, TU, WE, TH, FR, SA and SU. 2MO is the second Monday, and -1FR is the last Friday.',
     )
   }
   switch (name) {
     case 'FREQ':
       if (FREQUENCIES.includes(value as Frequency)) return value
-      throw wrong(`Expected one of ${FREQUENCIES.join(', ')}. Add INTERVAL=2 for every second period.`)
+      throw invalidPart(`Expected one of ${FREQUENCIES.join(', ')}. Add INTERVAL=2 for every second period.`)
     case 'INTERVAL':
-      return whole(value, 1, INTERVAL_MAX)
+      return parseInteger(value, 1, INTERVAL_MAX)
     case 'COUNT':
-      return whole(value, 1, COUNT_MAX, '. For more occurrences, use UNTIL')
+      return parseInteger(value, 1, COUNT_MAX, '. For more occurrences, use UNTIL')
     case 'UNTIL':
-      return parseStamp(value, undefined, name)
+      return parseIcsDateTime(value, undefined, name)
     case 'WKST':
       return weekday(value)
     case 'BYDAY':
       return value.split(',').map(item => {
         const [, nth, day = ''] = /^([+-]?\d+)?(.*)$/.exec(item) ?? []
-        return { weekday: weekday(day), nth: nth === undefined ? 0 : whole(nth, -53, 53) }
+        return { weekday: weekday(day), nth: nth === undefined ? 0 : parseInteger(nth, -53, 53) }
       })
   }
-  if (!Object.hasOwn(LISTS, name)) {
+  if (!Object.hasOwn(LIST_RANGES, name)) {
     const near = nearest(name.slice(0, 40), PART_NAMES)
     const hint = near === undefined ? `Valid parts: ${PART_NAMES.join(', ')}.` : `Did you mean ${near}?`
-    throw refusal(`has the unknown part '${name.slice(0, 40)}'`, hint)
+    throw ruleError(`has the unknown part '${name.slice(0, 40)}'`, hint)
   }
-  const [least, most] = LISTS[name as ListName]
-  return [...new Set(value.split(',').map(item => whole(item, least, most)))].sort((a, b) => a - b)
+  const [min, max] = LIST_RANGES[name as ListName]
+  return [...new Set(value.split(',').map(item => parseInteger(item, min, max)))].sort((a, b) => a - b)
 }
 
 /** Rejects combinations of parts that RFC 5545 forbids, because implementations disagree about their meaning. */
-function checkTogether(rule: Rule): void {
+function checkCombinations(rule: Rule): void {
   const { FREQ, BYDAY = [] } = rule
   const isLong = FREQ === 'MONTHLY' || FREQ === 'YEARLY'
   if (rule.COUNT !== undefined && rule.UNTIL !== undefined)
-    throw refusal('has COUNT and UNTIL', 'Keep only one of them.')
+    throw ruleError('has COUNT and UNTIL', 'Keep only one of them.')
   if (BYDAY.some(({ nth }) => nth !== 0) && (!isLong || rule.BYWEEKNO !== undefined))
-    throw refusal(
+    throw ruleError(
       'has a numbered weekday in BYDAY',
       'Numbered weekdays require FREQ=MONTHLY or YEARLY, without BYWEEKNO.',
     )
   if (rule.BYWEEKNO !== undefined && FREQ !== 'YEARLY')
-    throw refusal('has BYWEEKNO', 'BYWEEKNO requires FREQ=YEARLY.')
+    throw ruleError('has BYWEEKNO', 'BYWEEKNO requires FREQ=YEARLY.')
   if (rule.BYMONTHDAY !== undefined && FREQ === 'WEEKLY')
-    throw refusal('has BYMONTHDAY', 'BYMONTHDAY cannot be combined with FREQ=WEEKLY. Use FREQ=MONTHLY.')
+    throw ruleError('has BYMONTHDAY', 'BYMONTHDAY cannot be combined with FREQ=WEEKLY. Use FREQ=MONTHLY.')
   if (rule.BYYEARDAY !== undefined && ['DAILY', 'WEEKLY', 'MONTHLY'].includes(FREQ))
-    throw refusal('has BYYEARDAY', `BYYEARDAY cannot be combined with FREQ=${FREQ}. Use FREQ=YEARLY.`)
+    throw ruleError('has BYYEARDAY', `BYYEARDAY cannot be combined with FREQ=${FREQ}. Use FREQ=YEARLY.`)
 }
 
 /** Also accepts dashes and colons, which the standard omits but users often write. */
-const STAMP = /^(\d{4})-?(\d\d)-?(\d\d)(?:T(\d\d):?(\d\d)(?::?(\d\d))?(Z)?)?$/i
+const DATE_TIME = /^(\d{4})-?(\d\d)-?(\d\d)(?:T(\d\d):?(\d\d)(?::?(\d\d))?(Z)?)?$/i
 
 /**
  * Parses a date or date-time of the property `name`, whose TZID is `tz`. Errors have the same form as in `parseRule`.
  */
-export function parseStamp(text: string, tz: string | undefined, name: string): Stamp {
-  const parts = STAMP.exec(text) ?? []
+export function parseIcsDateTime(text: string, tz: string | undefined, name: string): IcsDateTime {
+  const parts = DATE_TIME.exec(text) ?? []
   const [year = 0, month = 0, day = 0, hour = 0, minute = 0, second = 0] = parts
     .slice(1, 7)
     .map(each => Number(each ?? 0))
@@ -139,7 +139,7 @@ export function parseStamp(text: string, tz: string | undefined, name: string): 
   const date = civilFromDays(days)
   // Second 60 is a leap second.
   if (year < 1 || date.month !== month || date.day !== day || hour > 23 || minute > 59 || second > 60)
-    throw refusal(
+    throw ruleError(
       `has ${name} '${text.slice(0, 40)}'`,
       'Expected a valid date like 20300131 or 20300131T090000.',
     )
@@ -148,6 +148,6 @@ export function parseStamp(text: string, tz: string | undefined, name: string): 
   return { local, isDate, tz: isDate ? undefined : parts[7] === undefined ? tz : 'UTC' }
 }
 
-export function refusal(why: string, hint: string): CarillonError {
+export function ruleError(why: string, hint: string): CarillonError {
   return new CarillonError('INVALID', `${why}. ${hint}`)
 }

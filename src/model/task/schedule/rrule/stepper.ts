@@ -17,8 +17,8 @@ const DAY_S = 86_400
 /** The search limit. Every date falls on every weekday within 40 years. */
 const SEARCH_DAYS = 60 * 366
 /** A rule that has not reached its COUNT after this long is treated as ended. */
-const COUNTED_MS = 200 * 366 * DAY_MS
-export const SLOT_S: Readonly<Partial<Record<Frequency, number>>> = {
+const COUNT_HORIZON_MS = 200 * 366 * DAY_MS
+export const SLOT_SECONDS: Readonly<Partial<Record<Frequency, number>>> = {
   SECONDLY: 1,
   MINUTELY: 60,
   HOURLY: 3600,
@@ -33,7 +33,7 @@ export class RuleStepper {
   /** The slot length in seconds, or one day for frequencies of DAILY and longer. */
   readonly #unit: number
   /** The matching hours, minutes and seconds. Their combinations are not materialized, because there can be 86,400. */
-  readonly #clock: readonly [readonly number[], readonly number[], readonly number[]]
+  readonly #timesOfDay: readonly [readonly number[], readonly number[], readonly number[]]
   /** The last local time that COUNT allows. */
   readonly #last: number = NONE
   /** Cache of the last computed period and its matching days. */
@@ -45,19 +45,19 @@ export class RuleStepper {
   /** `start` is DTSTART as a local time. The caller must apply UNTIL, which requires the time zone. */
   constructor(rule: Rule, start: number) {
     this.#start = Math.ceil(start / 1000)
-    const unit = SLOT_S[rule.FREQ] ?? DAY_S
+    const unit = SLOT_SECONDS[rule.FREQ] ?? DAY_S
     this.#unit = unit
     const day = Math.floor(this.#start / DAY_S)
     const time = this.#start - day * DAY_S
-    this.#rule = withDaysOf(rule, day)
-    this.#clock = [
+    this.#rule = withDefaultDays(rule, day)
+    this.#timesOfDay = [
       unit > 3600 ? (rule.BYHOUR ?? [Math.floor(time / 3600)]) : [0],
       unit > 60 ? (rule.BYMINUTE ?? [Math.floor(time / 60) % 60]) : [0],
       unit > 1 ? (rule.BYSECOND ?? [time % 60]) : [0],
     ]
     if (rule.COUNT === undefined) return
     let last = start - 1
-    for (let n = 0; n < rule.COUNT && last < start + COUNTED_MS; n++) {
+    for (let n = 0; n < rule.COUNT && last < start + COUNT_HORIZON_MS; n++) {
       const next = this.nextLocal(last + 1)
       if (next === NONE) break
       last = next
@@ -69,23 +69,23 @@ export class RuleStepper {
   nextLocal(local: number): number {
     if (local > this.#last) return NONE
     const from = Math.max(Math.ceil(local / 1000), this.#start)
-    const found = (this.#unit === DAY_S ? this.#inPeriods(from) : this.#inSlots(from)) * 1000
+    const found = (this.#unit === DAY_S ? this.#searchPeriods(from) : this.#searchSlots(from)) * 1000
     return found > this.#last ? NONE : found
   }
 
-  #inPeriods(from: number): number {
+  #searchPeriods(from: number): number {
     const { INTERVAL } = this.#rule
     const today = Math.floor(from / DAY_S)
     const origin = this.#periodOf(Math.floor(this.#start / DAY_S))
     const first = origin + Math.ceil((this.#periodOf(today) - origin) / INTERVAL) * INTERVAL
     for (let period = first; this.#firstDayOf(period) <= today + SEARCH_DAYS; period += INTERVAL) {
-      const found = this.#firstOf(this.#daysOf(period), from)
+      const found = this.#firstMatchIn(this.#daysOf(period), from)
       if (found < NONE) return found
     }
     return NONE
   }
 
-  #inSlots(from: number): number {
+  #searchSlots(from: number): number {
     const unit = this.#unit
     const step = unit * this.#rule.INTERVAL
     const origin = Math.floor(this.#start / unit) * unit
@@ -97,7 +97,7 @@ export class RuleStepper {
     while (slot <= from + SEARCH_DAYS * DAY_S) {
       const day = Math.floor(slot / DAY_S)
       const [midnight, end] = [day * DAY_S, (day + 1) * DAY_S]
-      if (empty.has(slot - midnight) || !this.#fits(day)) {
+      if (empty.has(slot - midnight) || !this.#matchesDay(day)) {
         slot = slotFrom(end)
         continue
       }
@@ -109,7 +109,7 @@ export class RuleStepper {
           slot = slotFrom(slot - (time % 60) + 60)
         else {
           const found =
-            unit === 1 && BYSECOND?.includes(time % 60) === false ? NONE : this.#firstOf([slot], from)
+            unit === 1 && BYSECOND?.includes(time % 60) === false ? NONE : this.#firstMatchIn([slot], from)
           if (found < NONE) return found
           slot += step
         }
@@ -121,13 +121,13 @@ export class RuleStepper {
   /**
    * Returns the first match at or after `from` in a period or slot. `starts` holds the day or slot starts, in seconds.
    */
-  #firstOf(beginnings: readonly number[], from: number): number {
-    const [hours, minutes, seconds] = this.#clock
+  #firstMatchIn(starts: readonly number[], from: number): number {
+    const [hours, minutes, seconds] = this.#timesOfDay
     const inHour = minutes.length * seconds.length
     const inDay = hours.length * inHour
-    const count = beginnings.length * inDay
+    const count = starts.length * inDay
     const timeAt = (i: number): number =>
-      (beginnings[Math.floor(i / inDay)] as number) +
+      (starts[Math.floor(i / inDay)] as number) +
       (hours[Math.floor(i / inHour) % hours.length] as number) * 3600 +
       (minutes[Math.floor(i / seconds.length) % minutes.length] as number) * 60 +
       (seconds[i % seconds.length] as number)
@@ -166,13 +166,14 @@ export class RuleStepper {
     if (period === this.#period) return this.#days
     const days: number[] = []
     const end = this.#firstDayOf(period + 1)
-    for (let day = this.#firstDayOf(period); day < end; day++) if (this.#fits(day)) days.push(day * DAY_S)
+    for (let day = this.#firstDayOf(period); day < end; day++)
+      if (this.#matchesDay(day)) days.push(day * DAY_S)
     this.#period = period
     this.#days = days
     return days
   }
 
-  #fits(day: number): boolean {
+  #matchesDay(day: number): boolean {
     this.daysTested++
     const { FREQ, WKST, BYMONTH, BYMONTHDAY, BYYEARDAY, BYWEEKNO, BYDAY } = this.#rule
     const weekday = weekdayOf(day)
@@ -187,7 +188,7 @@ export class RuleStepper {
     if (BYMONTHDAY !== undefined && !isAmong(BYMONTHDAY, inMonth)) return false
     if (BYYEARDAY !== undefined && !isAmong(BYYEARDAY, inYear)) return false
     if (BYWEEKNO !== undefined && !isAmong(BYWEEKNO, weekOf(day, WKST))) return false
-    const nths = (FREQ === 'YEARLY' && BYMONTH === undefined ? inYear : inMonth).map(inWeeks)
+    const nths = (FREQ === 'YEARLY' && BYMONTH === undefined ? inYear : inMonth).map(toWeekPosition)
     return (
       BYDAY?.some(({ weekday: each, nth }) => each === weekday && (nth === 0 || nths.includes(nth))) ?? true
     )
@@ -195,7 +196,7 @@ export class RuleStepper {
 }
 
 /** Converts a day position to a week position. For example, 8 becomes 2, and -8 becomes -2. */
-function inWeeks(place: number): number {
+function toWeekPosition(place: number): number {
   return Math.sign(place) * Math.ceil(Math.abs(place) / 7)
 }
 
@@ -206,11 +207,11 @@ function inWeeks(place: number): number {
 function weekOf(day: number, firstWeekday: number): number[] {
   const fourth = day - ((weekdayOf(day) - firstWeekday + 7) % 7) + 3
   const { year } = civilFromDays(fourth)
-  return [fourth - daysFromCivil(year, 1, 0), fourth - daysFromCivil(year + 1, 1, 1)].map(inWeeks)
+  return [fourth - daysFromCivil(year, 1, 0), fourth - daysFromCivil(year + 1, 1, 1)].map(toWeekPosition)
 }
 
 /** If the rule specifies no days, fills in the weekday or date of its start. */
-function withDaysOf(rule: Rule, start: number): Rule {
+function withDefaultDays(rule: Rule, start: number): Rule {
   if ((rule.BYDAY ?? rule.BYMONTHDAY ?? rule.BYYEARDAY) !== undefined) return rule
   const { month, day } = civilFromDays(start)
   if (rule.FREQ === 'WEEKLY' || rule.BYWEEKNO !== undefined)

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { readUrl } from '../../../../../src/adapters/stores/databases/cassandra/url.ts'
+import { parseCassandraUrl } from '../../../../../src/adapters/stores/databases/cassandra/url.ts'
 
 test('a Cassandra URL is parsed into hosts, keyspace, credentials and consistency', () => {
   expect(
-    readUrl('cassandra://ann:p%2Fw:d@one:9142,[::1],two/Tasks?datacenter=west&consistency=QUORUM'),
+    parseCassandraUrl('cassandra://ann:p%2Fw:d@one:9142,[::1],two/Tasks?datacenter=west&consistency=QUORUM'),
   ).toEqual({
     name: 'cassandra://ann@one:9142,[::1],two/Tasks',
     hosts: ['one:9142', '[::1]', 'two'],
@@ -14,7 +14,7 @@ test('a Cassandra URL is parsed into hosts, keyspace, credentials and consistenc
     isLocal: false,
     tls: undefined,
   })
-  expect(readUrl('cassandra://one/tasks?sslmode=verify-full')).toMatchObject({
+  expect(parseCassandraUrl('cassandra://one/tasks?sslmode=verify-full')).toMatchObject({
     port: 9042,
     credentials: undefined,
     isLocal: true,
@@ -34,7 +34,7 @@ test.each([
   ['cassandra://ann:hidden@one/tasks?sslrootcert=no-such-file', 'cannot read the sslrootcert file'],
   ['cassandra://one/tasks?sslrootcert=BEGIN-hidden-END', 'cannot read the sslrootcert file: ENOENT'],
 ])('%s is rejected without revealing the password', (url, why) => {
-  expect(() => readUrl(url)).toThrow(expect.objectContaining({ code: 'INVALID', field: 'store' }))
-  expect(() => readUrl(url)).toThrow(why)
-  expect(() => readUrl(url)).not.toThrow('hidden')
+  expect(() => parseCassandraUrl(url)).toThrow(expect.objectContaining({ code: 'INVALID', field: 'store' }))
+  expect(() => parseCassandraUrl(url)).toThrow(why)
+  expect(() => parseCassandraUrl(url)).not.toThrow('hidden')
 })

@@ -1,14 +1,14 @@
 import { expect, test } from 'vitest'
-import { addressOf } from '../../../../../src/adapters/stores/databases/etcd/address.ts'
+import { parseEtcdUrl } from '../../../../../src/adapters/stores/databases/etcd/address.ts'
 
 test('a URL names members, a user and a prefix', () => {
-  expect(addressOf('etcds://ann:a%2Fb:c@d@one,two:1,[::1]:2/apps/mail/')).toMatchObject({
+  expect(parseEtcdUrl('etcds://ann:a%2Fb:c@d@one,two:1,[::1]:2/apps/mail/')).toMatchObject({
     name: 'etcds://ann@one,two:1,[::1]:2/apps/mail/',
     origins: ['https://one:2379', 'https://two:1', 'https://[::1]:2'],
     prefix: '/apps/mail/',
     user: { name: 'ann', password: 'a/b:c@d' },
   })
-  expect(addressOf('etcd://one')).toMatchObject({
+  expect(parseEtcdUrl('etcd://one')).toMatchObject({
     origins: ['http://one:2379'],
     prefix: '/carillon/',
     user: undefined,
@@ -29,7 +29,7 @@ test.for([
   ['etcds://ann:hidden@one?cert=a', 'needs both cert and key'],
   ['etcds://one?key=hidden&cert=a', 'cannot read the key file of etcds://one: ENOENT'],
 ] as const)('%s is rejected without revealing secrets', ([url, words]) => {
-  const read = (): unknown => addressOf(url).tls()
+  const read = (): unknown => parseEtcdUrl(url).tls()
   expect(read).toThrow(expect.objectContaining({ code: 'INVALID', field: 'store' }))
   expect(read).toThrow(words)
   expect(read).not.toThrow('hidden')

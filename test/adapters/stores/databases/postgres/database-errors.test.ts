@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { StartRefusal } from '../../../../../src/adapters/stores/databases/database-server.ts'
+import { DatabaseConfigError } from '../../../../../src/adapters/stores/databases/database-server.ts'
 import { databaseError } from '../../../../../src/adapters/stores/databases/postgres/database.ts'
 import { serverError } from '../../../../../src/adapters/stores/databases/redis/server.ts'
 import type { CarillonError } from '../../../../../src/errors.ts'
@@ -8,7 +8,7 @@ import type { CarillonError } from '../../../../../src/errors.ts'
 function fates(errorOf: (isServing: boolean) => CarillonError): [start: string, later: string] {
   return [false, true].map(isServing => {
     const error = errorOf(isServing)
-    return error instanceof StartRefusal ? 'refused' : error.code
+    return error instanceof DatabaseConfigError ? 'refused' : error.code
   }) as [string, string]
 }
 

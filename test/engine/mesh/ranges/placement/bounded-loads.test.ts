@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest'
 import {
   EPSILON,
   ownerBounds,
-  placeBounds,
+  replicaBounds,
   zonesOf,
 } from '../../../../../src/engine/mesh/ranges/placement/bounded-loads.ts'
 
@@ -64,7 +64,7 @@ describe('placeBounds', () => {
     fc.assert(
       fc.property(weights, ranges, fc.integer({ min: 1, max: 5 }), (weights, ranges, replicas) => {
         const places = Math.min(replicas, weights.length)
-        const bounds = placeBounds(weights, own(weights.length, places), ranges, places)
+        const bounds = replicaBounds(weights, own(weights.length, places), ranges, places)
         sharesInTurns(weights, ranges, places).forEach((share, i) => {
           // Shares are rounded down to multiples of 1/65,536.
           expect(bounds[i]).toBeLessThanOrEqual(Math.min(ranges, Math.ceil((1 + EPSILON) * share + 1e-9)))
@@ -95,7 +95,7 @@ describe('placeBounds', () => {
       [160, 160, 160, 160, 160, 160],
     ],
   ])('of 256 ranges: %s', (_case, weights, places, names, bounds) => {
-    expect([...placeBounds(weights, zonesOf(names, places), 256, places)]).toEqual(bounds)
+    expect([...replicaBounds(weights, zonesOf(names, places), 256, places)]).toEqual(bounds)
   })
 
   test('leave room for every replica with any weights and zones', () => {
@@ -111,7 +111,7 @@ describe('placeBounds', () => {
           members.map(([, zone]) => zone),
           places,
         )
-        const bounds = placeBounds(weights, zones, ranges, places)
+        const bounds = replicaBounds(weights, zones, ranges, places)
         expect(bounds.reduce((sum, bound) => sum + bound, 0)).toBeGreaterThanOrEqual(ranges * places)
         zones.base.forEach((base, zone) => {
           const inZone = bounds.filter((_, member) => zones.zoneOf[member] === zone)

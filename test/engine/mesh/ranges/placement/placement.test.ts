@@ -6,7 +6,7 @@ import { EPSILON } from '../../../../../src/engine/mesh/ranges/placement/bounded
 import {
   Placement,
   type PlacementOptions,
-  type RingStore,
+  type RingMember,
 } from '../../../../../src/engine/mesh/ranges/placement/placement.ts'
 import { InvariantError } from '../../../../../src/errors.ts'
 import { hash64Hex } from '../../../../../src/lib/hash.ts'
@@ -31,7 +31,7 @@ const roster = arbitraryStores({
   states: ['live', 'live', 'live', 'away', 'gone'],
 })
 
-function ids(list: readonly RingStore[]): string[] {
+function ids(list: readonly RingMember[]): string[] {
   return list.map(({ store }) => store)
 }
 
@@ -43,7 +43,7 @@ function digestOf(placement: Placement): string {
   return hash64Hex(JSON.stringify(tableOf(placement)))
 }
 
-function withState(stores: readonly RingStore[], state: RingStore['state'], which: (i: number) => boolean) {
+function withState(stores: readonly RingMember[], state: RingMember['state'], which: (i: number) => boolean) {
   return stores.map((store, i) => (which(i) ? { ...store, state } : store))
 }
 
@@ -54,14 +54,14 @@ describe('Placement', () => {
         const placement = new Placement(stores, options)
         const present = stores.filter(({ state }) => state !== 'gone')
         const live = stores.filter(({ state }) => state === 'live')
-        expect(placement.places).toBe(Math.min(options.replicas, present.length))
+        expect(placement.replicaCount).toBe(Math.min(options.replicas, present.length))
         for (let range = 0; range < options.ranges; range++) {
           const list = placement.list(range)
           expect(new Set(ids(list)).size).toBe(list.length)
           expect(list.filter(({ state }) => state === 'gone')).toEqual([])
-          const members = list.slice(0, placement.places)
-          const standIns = list.slice(placement.places)
-          expect(members.length).toBe(placement.places)
+          const members = list.slice(0, placement.replicaCount)
+          const standIns = list.slice(placement.replicaCount)
+          expect(members.length).toBe(placement.replicaCount)
           expect(standIns.every(({ state }) => state === 'live')).toBe(true)
           const liveMembers = members.filter(({ state }) => state === 'live').length
           const missing = Math.max(0, placement.quorum - liveMembers)
@@ -103,7 +103,7 @@ describe('Placement', () => {
         for (const { store } of stores) {
           const ranges = placement.rangesOf(store)
           const owned = ranges.filter(range => placement.owner(range)?.store === store)
-          expect(ranges.length).toBeLessThanOrEqual(Math.ceil((1 + EPSILON) * share * placement.places))
+          expect(ranges.length).toBeLessThanOrEqual(Math.ceil((1 + EPSILON) * share * placement.replicaCount))
           expect(owned.length).toBeLessThanOrEqual(Math.ceil((1 + EPSILON) * share))
         }
       }),
@@ -127,7 +127,7 @@ describe('Placement', () => {
         const placement = new Placement(stores, options)
         const zones = new Set(stores.map(({ zone }) => zone)).size
         for (let range = 0; range < options.ranges; range++) {
-          const first = placement.list(range).slice(0, Math.min(zones, placement.places))
+          const first = placement.list(range).slice(0, Math.min(zones, placement.replicaCount))
           expect(new Set(first.map(({ zone }) => zone)).size).toBe(first.length)
         }
       }),
@@ -153,7 +153,7 @@ describe('Placement', () => {
             options,
           )
           for (let range = 0; range < options.ranges; range++) {
-            expect(ids(after.list(range)).slice(0, after.places)).toEqual(ids(before.list(range)))
+            expect(ids(after.list(range)).slice(0, after.replicaCount)).toEqual(ids(before.list(range)))
             const live = after.list(range).find(({ state }) => state === 'live')
             expect(after.owner(range)).toBe(live)
           }
@@ -219,7 +219,7 @@ describe('Placement', () => {
     const before = new Placement(stores, options())
     const away = before.list(5).slice(0, 2)
     const after = new Placement(
-      withState(stores, 'away', i => away.includes(stores[i] as RingStore)),
+      withState(stores, 'away', i => away.includes(stores[i] as RingMember)),
       options(),
     )
     const list = after.list(5)
@@ -273,7 +273,7 @@ describe('Placement', () => {
   })
 
   test('rejects invalid options and members', () => {
-    const refused: [readonly RingStore[], Partial<PlacementOptions>][] = [
+    const refused: [readonly RingMember[], Partial<PlacementOptions>][] = [
       [[], { ranges: 100 }],
       [[], { ranges: 2 ** 17 }],
       [[], { ranges: 0 }],
@@ -304,7 +304,7 @@ describe("Placement with ownership 'single'", () => {
     expect(after.moved(before).length).toBe(64)
     for (let range = 0; range < 64; range++) expect(after.owner(range)?.store).toBe(second?.store)
     const two = new Placement(
-      withState(stores, 'away', i => [first, second].includes(stores[i] as RingStore)),
+      withState(stores, 'away', i => [first, second].includes(stores[i] as RingMember)),
       single,
     )
     expect(two.owner(9)?.store).toBe(third?.store)
@@ -368,7 +368,7 @@ describe('moved', () => {
     for (let step = 0; step < steps; step++) {
       const chance = Number.parseInt(hash64Hex(`${seed} ${step}`).slice(0, 8), 16)
       const joins = stores.length <= count / 2 || (stores.length < count * 2 && chance % 2 === 0)
-      const other = joins ? storeOf(next++) : (stores[(chance >>> 1) % stores.length] as RingStore)
+      const other = joins ? storeOf(next++) : (stores[(chance >>> 1) % stores.length] as RingMember)
       stores = joins ? [...stores, other] : stores.filter(store => store !== other)
       const after = new Placement(stores, parts)
       const moves = after.moved(before)
@@ -377,7 +377,7 @@ describe('moved', () => {
       moved.places += moves.reduce((sum, { joined }) => sum + joined.length, 0)
       moved.owners += moves.filter(({ owner, ownerBefore }) => owner?.store !== ownerBefore?.store).length
       // If every list contains all members, a leave requires no moves.
-      least.places += after.places < before.places ? 0 : ranges.length
+      least.places += after.replicaCount < before.replicaCount ? 0 : ranges.length
       least.owners += ranges.filter(range => where.owner(range)?.store === other.store).length
       before = after
     }

@@ -2,17 +2,20 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import {
   ownerBounds,
-  placeBounds,
-  type ZonePlaces,
+  replicaBounds,
+  type ZoneQuotas,
   zonesOf,
 } from '../../../../../src/engine/mesh/ranges/placement/bounded-loads.ts'
 import { Ring } from '../../../../../src/engine/mesh/ranges/placement/hash-ring.ts'
-import { listsOf, ownersOf } from '../../../../../src/engine/mesh/ranges/placement/replica-lists.ts'
+import {
+  chooseOwners,
+  chooseReplicas,
+} from '../../../../../src/engine/mesh/ranges/placement/replica-lists.ts'
 import { arbitraryRanges, arbitraryStores, storesOf } from './stores.ts'
 
 interface Case {
   readonly ring: Ring
-  readonly zones: ZonePlaces
+  readonly zones: ZoneQuotas
   readonly zoneNames: readonly string[]
   readonly weights: readonly number[]
   readonly ranges: number
@@ -95,9 +98,12 @@ describe('listsOf', () => {
       fc.property(zoned, arbitraryRanges, replicas, fc.boolean(), (stores, ranges, replicas, bounded) => {
         const it = caseOf(stores, ranges, replicas)
         const bounds = bounded
-          ? placeBounds(it.weights, it.zones, ranges, it.places)
+          ? replicaBounds(it.weights, it.zones, ranges, it.places)
           : new Int32Array(it.weights.length).fill(ranges)
-        const lists = rows(it, listsOf(it.ring, it.zones, ranges, it.places, bounded ? bounds : undefined))
+        const lists = rows(
+          it,
+          chooseReplicas(it.ring, it.zones, ranges, it.places, bounded ? bounds : undefined),
+        )
         const expected = greedy(it, bounds)
         if (expected === undefined) return
         judged++
@@ -113,8 +119,8 @@ describe('listsOf', () => {
     fc.assert(
       fc.property(stores, arbitraryRanges, replicas, (stores, ranges, replicas) => {
         const it = caseOf(stores, ranges, replicas)
-        const bounds = placeBounds(it.weights, it.zones, ranges, it.places)
-        const lists = rows(it, listsOf(it.ring, it.zones, ranges, it.places, bounds))
+        const bounds = replicaBounds(it.weights, it.zones, ranges, it.places)
+        const lists = rows(it, chooseReplicas(it.ring, it.zones, ranges, it.places, bounds))
         lists.forEach((list, range) => {
           expect(new Set(list).size).toBe(it.places)
           const order: number[] = []
@@ -140,7 +146,7 @@ describe('listsOf', () => {
         const size = it.weights.length
         const bounds = Int32Array.from({ length: size }, (_, i) => Math.floor((total + i) / size))
         expect(bounds.reduce((sum, bound) => sum + bound, 0)).toBe(total)
-        const lists = rows(it, listsOf(it.ring, it.zones, ranges, it.places, bounds))
+        const lists = rows(it, chooseReplicas(it.ring, it.zones, ranges, it.places, bounds))
         for (const list of lists) expect(new Set(list).size).toBe(it.places)
         expect(counts(size, lists.flat())).toEqual([...bounds])
       }),
@@ -152,8 +158,8 @@ describe('listsOf', () => {
     fc.assert(
       fc.property(zoned, arbitraryRanges, replicas, (stores, ranges, replicas) => {
         const it = caseOf(stores, ranges, replicas)
-        const bounds = placeBounds(it.weights, it.zones, ranges, it.places)
-        for (const list of rows(it, listsOf(it.ring, it.zones, ranges, it.places, bounds))) {
+        const bounds = replicaBounds(it.weights, it.zones, ranges, it.places)
+        for (const list of rows(it, chooseReplicas(it.ring, it.zones, ranges, it.places, bounds))) {
           expect(new Set(list).size).toBe(it.places)
           const zones = [...new Set(it.zoneNames)].map(zone => ({
             has: list.filter(member => it.zoneNames[member] === zone).length,
@@ -171,8 +177,8 @@ describe('listsOf', () => {
     fc.assert(
       fc.property(zoned, arbitraryRanges, replicas, (stores, ranges, replicas) => {
         const it = caseOf(stores, ranges, replicas)
-        const bounds = placeBounds(it.weights, it.zones, ranges, it.places)
-        const lists = rows(it, listsOf(it.ring, it.zones, ranges, it.places, bounds))
+        const bounds = replicaBounds(it.weights, it.zones, ranges, it.places)
+        const lists = rows(it, chooseReplicas(it.ring, it.zones, ranges, it.places, bounds))
         counts(it.weights.length, lists.flat()).forEach((load, member) => {
           expect(load).toBeLessThanOrEqual(bounds[member] as number)
         })
@@ -190,13 +196,13 @@ describe('listsOf', () => {
     )
     const alone = it.zoneNames.indexOf('b')
     const bounds = new Int32Array(5).fill(32).with(alone, 0)
-    const lists = rows(it, listsOf(it.ring, it.zones, 32, 2, bounds))
+    const lists = rows(it, chooseReplicas(it.ring, it.zones, 32, 2, bounds))
     for (const list of lists) expect(list).toContain(alone)
   })
 
   test('prefers distinct members over the load bound', () => {
     const it = caseOf(storesOf(3), 32, 3)
-    const lists = rows(it, listsOf(it.ring, it.zones, 32, 3, new Int32Array(3).fill(1)))
+    const lists = rows(it, chooseReplicas(it.ring, it.zones, 32, 3, new Int32Array(3).fill(1)))
     for (const list of lists) expect(list.toSorted()).toEqual([0, 1, 2])
   })
 })
@@ -206,15 +212,15 @@ describe('ownersOf', () => {
     fc.assert(
       fc.property(arbitraryStores({}), arbitraryRanges, replicas, (stores, ranges, replicas) => {
         const it = caseOf(stores, ranges, replicas)
-        const lists = listsOf(
+        const lists = chooseReplicas(
           it.ring,
           it.zones,
           ranges,
           it.places,
-          placeBounds(it.weights, it.zones, ranges, it.places),
+          replicaBounds(it.weights, it.zones, ranges, it.places),
         )
         const bounds = ownerBounds(it.weights, ranges)
-        const owners = ownersOf(lists, ranges, bounds)
+        const owners = chooseOwners(lists, ranges, bounds)
         rows(it, lists).forEach((list, range) => {
           expect(list).toContain(owners[range])
         })
@@ -235,14 +241,14 @@ describe('ownersOf', () => {
         (stores, ranges, replicas) => {
           const it = caseOf(stores, ranges, replicas)
           const bounds = ownerBounds(it.weights, ranges)
-          const lists = listsOf(
+          const lists = chooseReplicas(
             it.ring,
             it.zones,
             ranges,
             it.places,
-            placeBounds(it.weights, it.zones, ranges, it.places),
+            replicaBounds(it.weights, it.zones, ranges, it.places),
           )
-          counts(it.weights.length, ownersOf(lists, ranges, bounds)).forEach((load, member) => {
+          counts(it.weights.length, chooseOwners(lists, ranges, bounds)).forEach((load, member) => {
             expect(load).toBeLessThanOrEqual((bounds[member] as number) + 1)
           })
         },
@@ -253,13 +259,13 @@ describe('ownersOf', () => {
 
   test('is the first of each list if no member is at the bound', () => {
     const lists = Int32Array.from([2, 0, 1, 0, 0, 1, 1, 2])
-    expect([...ownersOf(lists, 4, Int32Array.from([4, 4, 4]))]).toEqual([2, 1, 0, 1])
-    expect([...ownersOf(Int32Array.from([0, 1, 0, 2, 0, 1]), 3, Int32Array.from([1, 1, 1]))]).toEqual([
+    expect([...chooseOwners(lists, 4, Int32Array.from([4, 4, 4]))]).toEqual([2, 1, 0, 1])
+    expect([...chooseOwners(Int32Array.from([0, 1, 0, 2, 0, 1]), 3, Int32Array.from([1, 1, 1]))]).toEqual([
       0, 2, 1,
     ])
   })
 
   test('makes room by a swap in an earlier list', () => {
-    expect([...ownersOf(Int32Array.from([0, 1, 0, 2]), 2, Int32Array.from([1, 1, 0]))]).toEqual([1, 0])
+    expect([...chooseOwners(Int32Array.from([0, 1, 0, 2]), 2, Int32Array.from([1, 1, 0]))]).toEqual([1, 0])
   })
 })

@@ -1,16 +1,16 @@
 /** Member fixtures and fast-check generators for the placement tests. */
 
 import fc from 'fast-check'
-import type { RingStore } from '../../../../../src/engine/mesh/ranges/placement/placement.ts'
+import type { RingMember } from '../../../../../src/engine/mesh/ranges/placement/placement.ts'
 import { hash64Hex } from '../../../../../src/lib/hash.ts'
 
 /** The same number gives the same store. */
-export function storeOf(number: number, parts: Partial<RingStore> = {}): RingStore {
+export function storeOf(number: number, parts: Partial<RingMember> = {}): RingMember {
   const store = hash64Hex(`store ${number}`) + hash64Hex(`store ${number}`, 1)
   return { store, node: `node-${number}`, zone: '', weight: 1, state: 'live', ...parts }
 }
 
-export function storesOf(count: number, parts: (number: number) => Partial<RingStore> = () => ({})) {
+export function storesOf(count: number, parts: (number: number) => Partial<RingMember> = () => ({})) {
   return Array.from({ length: count }, (_, number) => storeOf(number, parts(number)))
 }
 
@@ -18,7 +18,7 @@ interface Drawn {
   readonly max?: number
   readonly weightMax?: number
   readonly zones?: readonly string[]
-  readonly states?: readonly RingStore['state'][]
+  readonly states?: readonly RingMember['state'][]
 }
 
 /** Generates 1 to `max` distinct members. By default they are live, with weight 1 and no zone. */

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { type Swap, swapsFor } from '../../../../../src/engine/mesh/ranges/placement/replica-lists.ts'
+import { findSwapChain, type Swap } from '../../../../../src/engine/mesh/ranges/placement/replica-lists.ts'
 
 /** An assignment of each range to one of its allowed members. */
 interface Table {
@@ -10,7 +10,7 @@ interface Table {
 }
 
 function way({ allowed, held, bounds }: Table, wanted: readonly number[]): Swap[] | undefined {
-  return swapsFor({
+  return findSwapChain({
     size: bounds.length,
     wanted,
     hasRoom: member => held.filter(other => other === member).length < (bounds[member] as number),

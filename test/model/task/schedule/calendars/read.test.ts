@@ -2,9 +2,9 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { isCarillonError } from '../../../../../src/errors.ts'
 import {
+  calendarExpiryWarning,
+  calendarTimesOf,
   calendarView,
-  endingText,
-  timesOf,
 } from '../../../../../src/model/task/schedule/calendars/calendar.ts'
 import type { CalendarOptions } from '../../../../../src/model/task/schedule/calendars/options.ts'
 import { readCalendar } from '../../../../../src/model/task/schedule/calendars/read.ts'
@@ -74,8 +74,8 @@ describe('dates', () => {
       read({ dates: ['2026-07-01..2026-07-31', '2026-07-14'], hours: 'sun', tz: 'Asia/Tokyo' }),
     )
     expect(view.endsAt).toBe(Date.parse('2026-08-01T00:00+09:00'))
-    expect(endingText(view, NOW)).toBeUndefined()
-    expect(endingText(view, NOW + 86_400_000)).toContain('ends on 2026-07-31')
+    expect(calendarExpiryWarning(view, NOW)).toBeUndefined()
+    expect(calendarExpiryWarning(view, NOW + 86_400_000)).toContain('ends on 2026-07-31')
     expect(calendarView('week', read({ hours: 'sun' })).endsAt).toBeNull()
   })
 })
@@ -225,7 +225,7 @@ describe('fuzzed calendar input', () => {
           }
           taken++
           expect(read(calendar)).toEqual(calendar)
-          timesOf(calendar)
+          calendarTimesOf(calendar)
         }),
         { numRuns: kind === 'ics' ? 1000 : 5000 },
       )

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { instantsOf, offsetOf } from '../../../../../sim/checkers/calendar.ts'
+import { expectedOccurrences, offsetOf } from '../../../../../sim/checkers/calendar.ts'
 import { isCarillonError } from '../../../../../src/errors.ts'
 import { nextClockChange } from '../../../../../src/model/task/schedule/clock-changes.ts'
 import {
@@ -9,7 +9,7 @@ import {
   recurrenceOf,
   scheduleOf,
 } from '../../../../../src/model/task/schedule/recurrence.ts'
-import { keptDst } from '../../../../../src/model/task/schedule/schedule.ts'
+import { storedDstPolicy } from '../../../../../src/model/task/schedule/schedule.ts'
 import { EXAMPLES, ZONES } from './examples.ts'
 
 const FROM = Date.UTC(2026, 0) - 1
@@ -140,8 +140,8 @@ test.each(ZONES.slice(0, 6))(
               gap: gap === 'auto' ? 'shift' : gap,
               overlap: overlap === 'auto' ? 'first' : overlap,
             } as const
-            const policy = rrule === 'FREQ=HOURLY;INTERVAL=2' ? byClock : keptDst(pattern, tz, dst)
-            const judged = instantsOf({ kind: 'cron', pattern, tz, dst: policy }, from, to)
+            const policy = rrule === 'FREQ=HOURLY;INTERVAL=2' ? byClock : storedDstPolicy(pattern, tz, dst)
+            const judged = expectedOccurrences({ kind: 'cron', pattern, tz, dst: policy }, from, to)
             expect([rrule, dst, found]).toEqual([rrule, dst, judged])
           }
     }

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest'
-import { keptRrule } from '../../../../../src/model/task/schedule/rrule/rule-set.ts'
+import { normalizeRrule } from '../../../../../src/model/task/schedule/rrule/rule-set.ts'
 
-const stored = (text: string): string => keptRrule(text, { tz: undefined, hasStart: false }, 'rrule').pattern
+const stored = (text: string): string =>
+  normalizeRrule(text, { tz: undefined, hasStart: false }, 'rrule').pattern
 const RULE = 'FREQ=WEEKLY;BYDAY=MO,TU;BYHOUR=18'
 const ZONED = `DTSTART;TZID=Europe/Berlin:20300107T090000\nRRULE:${RULE}`
 
