@@ -2,11 +2,11 @@
 
 import type { JSX } from 'preact'
 import type { AttemptView } from '../src/model/task/views.ts'
+import { formatDuration, nodeText, secondsText } from './format.ts'
 import { Shape } from './marks.tsx'
 import { outcomeOfAttempt } from './outcomes.ts'
 import { useWidth } from './parts.tsx'
 import { assignTracks, padded, ticksOf } from './span.ts'
-import { formatDuration, nodeText, secondsText } from './words.ts'
 
 const LINE_PX = 26
 const BAR_PX = 13

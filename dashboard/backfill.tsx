@@ -6,10 +6,10 @@ import { DAY_MS } from '../src/model/task/schedule/zone.ts'
 import { type BackfillView, backfillTagOf, type TaskView } from '../src/model/task/views.ts'
 import { isWhen } from '../src/model/task/when.ts'
 import { Dialog } from './dialog.tsx'
+import { dateText, pluralize } from './format.ts'
 import { useLoaded, useMesh } from './mesh.ts'
 import { CallButton, useNow } from './parts.tsx'
-import { hrefOf } from './place.ts'
-import { dateText, pluralize } from './words.ts'
+import { hrefOf } from './route.ts'
 
 const REFRESH_MS = 5000
 const EXCLUSIONS_SHOWN = 3

@@ -3,8 +3,8 @@
 import type { JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import uPlot from 'uplot'
+import { clockText } from './format.ts'
 import { useWidth } from './parts.tsx'
-import { clockText } from './words.ts'
 
 export interface Series {
   readonly label: string

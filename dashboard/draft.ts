@@ -17,8 +17,8 @@ import { localFields } from '../src/model/task/schedule/zone.ts'
 import type { TaskView } from '../src/model/task/views.ts'
 import { isWhen } from '../src/model/task/when.ts'
 import { calendars } from './calendars.ts'
+import { BROWSER_ZONE, formatExactDuration } from './format.ts'
 import { errorOf } from './mesh.ts'
-import { BROWSER_ZONE, formatExactDuration } from './words.ts'
 
 /** The tag of tasks created in the dashboard. It shows that no application will overwrite the task at startup. */
 export const MANUAL_TAG = 'by-hand'

@@ -6,15 +6,15 @@
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import type { RunView } from '../src/model/task/views.ts'
+import { EditPayloadDialog } from './edit-payload-dialog.tsx'
 import type { ErrorGroup } from './error-groups.ts'
+import { dateText, numberText, pluralize, shortJson } from './format.ts'
 import { Mark } from './marks.tsx'
 import { errorOf, useMesh } from './mesh.ts'
-import { EditPayloadDialog } from './other-payload.tsx'
 import { useNotify } from './parts.tsx'
-import { hrefOf } from './place.ts'
 import { redrive, redriveSummary } from './redrive.ts'
 import { useHasRole } from './role.tsx'
-import { dateText, numberText, pluralize, shortJson } from './words.ts'
+import { hrefOf } from './route.ts'
 
 export function ErrorCard({
   group,

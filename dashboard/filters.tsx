@@ -1,8 +1,8 @@
 /** The filter controls of a list. Their values are stored in the URL. */
 
 import type { ComponentChildren, JSX } from 'preact'
-import { hrefOf, type Route } from './place.ts'
-import { goTo } from './use-place.ts'
+import { hrefOf, type Route } from './route.ts'
+import { goTo } from './use-route.ts'
 
 /**
  * Changing the state adds a browser history entry. Text filters replace the entry, so that Back does not step through

@@ -2,7 +2,7 @@
 
 import { commandOf, isUserSuppliedId } from '../src/model/task/task-label.ts'
 import type { TaskView } from '../src/model/task/views.ts'
-import { shortJson } from './words.ts'
+import { shortJson } from './format.ts'
 
 const LENGTH_MAX = 120
 

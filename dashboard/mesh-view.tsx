@@ -2,11 +2,6 @@
 
 import type { JSX } from 'preact'
 import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
-import { useLoaded, useMesh } from './mesh.ts'
-import { meshIssues } from './mesh-needs.ts'
-import { IssueList } from './need-card.tsx'
-import { ErrorBanner, useNow } from './parts.tsx'
-import { nodeColour, Ring } from './ring.tsx'
 import {
   formatDuration,
   issuesText,
@@ -15,7 +10,12 @@ import {
   numberText,
   pluralize,
   relativeTimeText,
-} from './words.ts'
+} from './format.ts'
+import { IssueList } from './issue-card.tsx'
+import { useLoaded, useMesh } from './mesh.ts'
+import { meshIssues } from './mesh-issues.ts'
+import { ErrorBanner, useNow } from './parts.tsx'
+import { nodeColour, Ring } from './ring.tsx'
 
 interface MeshData {
   readonly status: StatusView

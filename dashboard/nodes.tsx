@@ -2,9 +2,9 @@
 
 import type { JSX } from 'preact'
 import type { RingView, StatusView } from '../src/model/task/views.ts'
-import { hrefOf } from './place.ts'
+import { MEMBER_STATES, nodeText, pluralize } from './format.ts'
 import { nodeColour, Ring } from './ring.tsx'
-import { MEMBER_STATES, nodeText, pluralize } from './words.ts'
+import { hrefOf } from './route.ts'
 
 const NODES_SHOWN = 8
 

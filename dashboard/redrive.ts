@@ -8,8 +8,8 @@ import type { HttpClient } from '../src/http/client.ts'
 import type { RunView, TaskView } from '../src/model/task/views.ts'
 import { callEach } from './bulk.ts'
 import { currentOptions, MANUAL_TAG } from './draft.ts'
+import { numberText, pluralize } from './format.ts'
 import { errorOf } from './mesh.ts'
-import { numberText, pluralize } from './words.ts'
 
 type Calls = Pick<HttpClient, 'each' | 'retry' | 'task' | 'scheduleEach'>
 

@@ -3,7 +3,7 @@
 import type { JSX } from 'preact'
 import type { RingView } from '../src/model/task/views.ts'
 import { arcPath, arcsOf } from './arcs.ts'
-import { pluralize } from './words.ts'
+import { pluralize } from './format.ts'
 
 /** Returns the colour of the node at this index. All nodes have the same role, so they use shades of one colour. */
 export function nodeColour(index: number, count: number): string {

@@ -7,7 +7,6 @@ import { nearest } from '../src/lib/nearest.ts'
 import type { TaskView } from '../src/model/task/views.ts'
 import { isWhen } from '../src/model/task/when.ts'
 import { calendars, effectiveRecurrence, refreshCalendars } from './calendars.ts'
-import { UpcomingOccurrences } from './coming.tsx'
 import {
   type Draft,
   type DraftValidation,
@@ -19,13 +18,14 @@ import {
   validateDraft,
   type When,
 } from './draft.ts'
+import { MISFIRE, OVERLAP, scheduleInWords } from './format.ts'
 import { errorOf, LOAD_ONCE, useLoaded, useMesh } from './mesh.ts'
 import { DefinedInCodeNote, isDefinedInCode } from './origin.tsx'
 import { ErrorBanner, useNotify, useNow } from './parts.tsx'
-import { hrefOf } from './place.ts'
 import { useHasRole } from './role.tsx'
-import { goTo } from './use-place.ts'
-import { MISFIRE, OVERLAP, scheduleInWords } from './words.ts'
+import { hrefOf } from './route.ts'
+import { UpcomingOccurrences } from './upcoming.tsx'
+import { goTo } from './use-route.ts'
 
 const PREVIEW_COUNT = 8
 

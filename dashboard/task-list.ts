@@ -6,9 +6,9 @@
 import type { Schedule } from '../src/model/task/schedule/schedule.ts'
 import type { TaskState } from '../src/model/task/states.ts'
 import type { TaskView } from '../src/model/task/views.ts'
+import { isFailing } from './issues.ts'
 import { labelOf } from './labels.ts'
 import type { Mesh, TasksFilter } from './mesh.ts'
-import { isFailing } from './needs.ts'
 import { outcomeOf } from './outcomes.ts'
 
 export interface TaskRow {

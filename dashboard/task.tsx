@@ -7,20 +7,8 @@ import type { RunView, TaskView } from '../src/model/task/views.ts'
 import { isWhen } from '../src/model/task/when.ts'
 import { Backfill, mayBackfill } from './backfill.tsx'
 import { refreshCalendars } from './calendars.ts'
-import { UpcomingOccurrences } from './coming.tsx'
 import { ConfirmDialog, Dialog } from './dialog.tsx'
 import { parsePayload } from './draft.ts'
-import { labelOf } from './labels.ts'
-import { nextOccurrences } from './lines.ts'
-import { errorOf, useLoaded, useMesh } from './mesh.ts'
-import { isFailing, timesText } from './needs.ts'
-import { isDefinedInCode } from './origin.tsx'
-import { CallButton, ErrorBanner, Loading, useNotify, useNow } from './parts.tsx'
-import { hrefOf } from './place.ts'
-import { useHasRole } from './role.tsx'
-import { OccurrenceDetails, RunDetails } from './run-story.tsx'
-import { awaitedMessage } from './story.ts'
-import { TaskOccurrences } from './task-instants.tsx'
 import {
   dateText,
   formatDuration,
@@ -30,7 +18,19 @@ import {
   scheduleInWords,
   scheduleText,
   sentence,
-} from './words.ts'
+} from './format.ts'
+import { isFailing, timesText } from './issues.ts'
+import { labelOf } from './labels.ts'
+import { errorOf, useLoaded, useMesh } from './mesh.ts'
+import { isDefinedInCode } from './origin.tsx'
+import { CallButton, ErrorBanner, Loading, useNotify, useNow } from './parts.tsx'
+import { useHasRole } from './role.tsx'
+import { hrefOf } from './route.ts'
+import { awaitedMessage } from './run-descriptions.ts'
+import { OccurrenceDetails, RunDetails } from './run-details.tsx'
+import { TaskOccurrences } from './task-occurrences.tsx'
+import { nextOccurrences } from './timeline-rows.ts'
+import { UpcomingOccurrences } from './upcoming.tsx'
 
 const RUNS_LOADED = 100
 const UPCOMING_SHOWN = 6

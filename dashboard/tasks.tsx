@@ -10,15 +10,15 @@ import { callEach } from './bulk.ts'
 import { type Column, TableHead } from './columns.tsx'
 import { Dialog } from './dialog.tsx'
 import { Filters, setFilter } from './filters.tsx'
+import { numberText, pluralize, relativeTimeText, scheduleText } from './format.ts'
+import { timesText } from './issues.ts'
 import { Mark } from './marks.tsx'
 import { errorOf, type Mesh, useDisconnectedSince, useLoaded, useMesh, useReportOutage } from './mesh.ts'
-import { timesText } from './needs.ts'
 import type { Outcome } from './outcomes.ts'
 import { ErrorBanner, Loading, useNotify, useNow } from './parts.tsx'
-import { hrefOf, type Route } from './place.ts'
 import { useHasRole } from './role.tsx'
+import { hrefOf, type Route } from './route.ts'
 import { TaskList, type TaskRow } from './task-list.ts'
-import { numberText, pluralize, relativeTimeText, scheduleText } from './words.ts'
 
 const ROW_PX = 41
 /** The row height on small screens. */

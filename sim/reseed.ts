@@ -6,7 +6,7 @@
 
 import { readdirSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { findMeshMutant } from './mesh/old-bugs.ts'
+import { findMeshMutant } from './mesh/regression-mutants.ts'
 import { runPlan } from './mesh/run.ts'
 import { planOf, readScenario, type Scenario, writeScenario } from './mesh/scenario.ts'
 import { checkerNameOf } from './mesh/shrink.ts'

@@ -4,8 +4,8 @@
  */
 
 import type { Options } from './command-line.ts'
-import { findMeshMutant } from './mesh/old-bugs.ts'
 import { planMesh } from './mesh/planner.ts'
+import { findMeshMutant } from './mesh/regression-mutants.ts'
 import { runMesh, runPlan } from './mesh/run.ts'
 import { planOf } from './mesh/scenario.ts'
 import { MUTANTS } from './mutants/index.ts'

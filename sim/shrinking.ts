@@ -4,8 +4,8 @@
  */
 
 import type { Options } from './command-line.ts'
-import { findMeshMutant } from './mesh/old-bugs.ts'
 import { describePlan, planMesh } from './mesh/planner.ts'
+import { findMeshMutant } from './mesh/regression-mutants.ts'
 import { runPlan } from './mesh/run.ts'
 import { planOf, type Scenario, scenarioOf, writeScenario } from './mesh/scenario.ts'
 import { checkerNameOf, describeSize, type ShrinkPorts, shrink } from './mesh/shrink.ts'

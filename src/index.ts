@@ -27,7 +27,7 @@ export type {
   InlineOptions,
   ProcessOptions,
   ThreadOptions,
-} from './api/handlers/place-options.ts'
+} from './api/handlers/placement-options.ts'
 export type { Run } from './api/handlers/run.ts'
 export { NonRetryableError } from './api/handlers/run-errors.ts'
 export type { CreateClientOptions, CreateNodeOptions, KeepRunsOptions, MeshOptions } from './api/options.ts'

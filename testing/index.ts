@@ -4,7 +4,7 @@
 
 import '../src/check-node.ts'
 
-export type { CheckReport } from '../src/api/steps/rehearsal.ts'
+export type { CheckReport } from '../src/api/steps/replay-check.ts'
 export { createTestMesh } from './create-test-mesh.ts'
 export type {
   CrashOptions,

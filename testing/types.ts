@@ -4,7 +4,7 @@
  * library.
  */
 
-import type { CheckReport } from '../src/api/steps/rehearsal.ts'
+import type { CheckReport } from '../src/api/steps/replay-check.ts'
 import type { Duration, Handlers, Instant, Node, NoHandlers } from '../src/api/types.ts'
 import type { Profile } from '../src/model/task/policy.ts'
 

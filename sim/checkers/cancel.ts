@@ -5,7 +5,7 @@
 
 import type { Op } from '../history.ts'
 import type { Checker } from './checker.ts'
-import { IN_FLIGHT_MS, manualRuns, mayBeRedriven, maybeManual, seconds } from './story.ts'
+import { IN_FLIGHT_MS, manualRuns, mayBeRedriven, maybeManual, seconds } from './task-log.ts'
 
 export const cancel: Checker = {
   name: 'cancel',

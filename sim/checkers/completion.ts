@@ -5,7 +5,7 @@
 
 import type { Attempt, History, TaskLog } from '../history.ts'
 import type { Checker } from './checker.ts'
-import { mayBeRedriven, mayReplace, runsOf, seconds, type Version, versionsOf } from './story.ts'
+import { mayBeRedriven, mayReplace, runsOf, seconds, type Version, versionsOf } from './task-log.ts'
 
 /** Tasks that become due within this time of the simulation's end need not have finished. */
 export const END_MARGIN_MS = 25_000

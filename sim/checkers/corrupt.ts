@@ -1,7 +1,7 @@
 /** Checks that handlers receive the payload that was sent, and that every reported result came from a handler. */
 
 import type { Checker } from './checker.ts'
-import { seconds } from './story.ts'
+import { seconds } from './task-log.ts'
 
 export const corrupt: Checker = {
   name: 'corrupt',

@@ -5,7 +5,7 @@
 
 import type { Attempt, History, TaskLog } from '../history.ts'
 import type { Checker } from './checker.ts'
-import { IN_FLIGHT_MS, mayBeRedriven, runsOf, seconds, specOf } from './story.ts'
+import { IN_FLIGHT_MS, mayBeRedriven, runsOf, seconds, specOf } from './task-log.ts'
 
 export const duplicates: Checker = {
   name: 'duplicates',

@@ -4,7 +4,7 @@
 
 import type { Attempt } from '../history.ts'
 import type { Checker } from './checker.ts'
-import { runsOf, seconds } from './story.ts'
+import { runsOf, seconds } from './task-log.ts'
 
 const GRACE_MS = 1000
 

@@ -25,7 +25,7 @@ import {
   seconds,
   type Version,
   versionsOf,
-} from './story.ts'
+} from './task-log.ts'
 
 export const recurrence: Checker = {
   name: 'recurrence',

@@ -4,7 +4,7 @@
  */
 
 import type { Checker } from './checker.ts'
-import { runsOf, seconds, specOf } from './story.ts'
+import { runsOf, seconds, specOf } from './task-log.ts'
 
 export const strict: Checker = {
   name: 'strict',

@@ -5,7 +5,7 @@
 
 import type { Attempt, History } from '../history.ts'
 import type { Checker } from './checker.ts'
-import { runsOf, seconds, specOf } from './story.ts'
+import { runsOf, seconds, specOf } from './task-log.ts'
 
 /** Maximum start delay after all faults have ended. */
 const LATE_MS_MAX = 1500

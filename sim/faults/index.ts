@@ -2,7 +2,7 @@
 
 import { clockJump } from './clock-jump.ts'
 import { crash } from './crash.ts'
-import { crashInFlush } from './crash-in-spill.ts'
+import { crashInFlush } from './crash-in-flush.ts'
 import { crashLoop } from './crash-loop.ts'
 import { diskFull } from './disk-full.ts'
 import { failedSync } from './failed-sync.ts'

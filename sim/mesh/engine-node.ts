@@ -32,7 +32,7 @@ import type { ResourceUsage } from './gauges.ts'
 import type { MeshHistory } from './history.ts'
 import type { DiskImage, MeshNode } from './node.ts'
 import { nodeClock } from './node-clock.ts'
-import { type OutdatedZoneRule, outdatedZone } from './old-rules.ts'
+import { type OutdatedZoneRule, outdatedZone } from './outdated-zones.ts'
 import type { TaskNode } from './tasks/engine-link.ts'
 
 interface NodePorts {

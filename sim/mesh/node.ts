@@ -2,7 +2,7 @@
 
 import type { StoreId } from '../../src/protocols/membership/view.ts'
 import type { SimulatedHost } from '../network/host.ts'
-import type { OutdatedZoneRule } from './old-rules.ts'
+import type { OutdatedZoneRule } from './outdated-zones.ts'
 
 export interface MeshNode {
   readonly number: number

@@ -14,7 +14,7 @@ import { below, SeededRandom } from '../seeded-random.ts'
 import { type MeshFault, type PlannedFault, randomPermutation } from './faults/fault.ts'
 import { meshFault } from './faults/index.ts'
 import { ANY_MIX, drawMix, MESH_MIXES, type Mix } from './mixes.ts'
-import { DST_TRANSITIONS, type DstTransition } from './tasks/calendar-draws.ts'
+import { DST_TRANSITIONS, type DstTransition } from './tasks/dst-schedules.ts'
 import type { TaskPlan } from './tasks/task-workload.ts'
 
 interface PlanOptions {

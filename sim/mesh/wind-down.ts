@@ -10,7 +10,7 @@ import { findUnconvergedRanges } from './checkers/convergence.ts'
 import { type EngineNode, RANGES } from './engine-node.ts'
 import { type NodeSample, sampleNode } from './gauges.ts'
 import type { MeshHistory } from './history.ts'
-import { fetchExplanations, fetchRunHistory } from './past-runs.ts'
+import { fetchExplanations, fetchRunHistory } from './run-history.ts'
 import type { MeshTasks } from './tasks/mesh-tasks.ts'
 import type { Inspection, TaskHistory } from './tasks/task-history.ts'
 

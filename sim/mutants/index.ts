@@ -3,9 +3,9 @@
  */
 
 import { runSeed } from '../world.ts'
-import { STORAGE_MUTANTS } from './lying-disks.ts'
+import { ENGINE_MUTANTS } from './engine-mutants.ts'
 import type { Mutant } from './mutant.ts'
-import { ENGINE_MUTANTS } from './patched-rooms.ts'
+import { STORAGE_MUTANTS } from './storage-mutants.ts'
 
 export const MUTANTS: readonly Mutant[] = [...STORAGE_MUTANTS, ...ENGINE_MUTANTS]
 

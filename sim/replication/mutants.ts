@@ -4,7 +4,7 @@
  */
 
 import { NOT_YET, type TaskRecord } from '../../src/model/task/record.ts'
-import { FormerReplicaSets } from '../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../src/protocols/replication/former-replica-sets.ts'
 import { Activation } from '../../src/protocols/replication/range/activation.ts'
 import { ActiveCopies } from '../../src/protocols/replication/range/active-copies.ts'
 import { PeerProgress } from '../../src/protocols/replication/range/peer-progress.ts'

@@ -8,7 +8,7 @@ import type { TraceNote } from '../trace.ts'
 import type { Kind } from './kinds.ts'
 import { ownershipItems } from './ownership.ts'
 import { type Item, type Lane, type Recording, sortAndClip } from './recording.ts'
-import { taskItems } from './stories.ts'
+import { taskItems } from './task-items.ts'
 import { viewItems } from './views.ts'
 
 const MESH_LANE = 0

@@ -4,7 +4,7 @@ import type { Boot, History } from '../history.ts'
 import type { TraceNote } from '../trace.ts'
 import type { Kind } from './kinds.ts'
 import { type Item, type Recording, sortAndClip } from './recording.ts'
-import { taskItems } from './stories.ts'
+import { taskItems } from './task-items.ts'
 
 const ENGINE_LANE = 0
 const FIRST_CLIENT_LANE = 1

@@ -60,7 +60,7 @@ export class CalendarCalls implements Calendars {
     return { ...calendarView(name, value), ...(report !== undefined && { report }) }
   }
 
-  /** A task created during the removal waits until its calendar exists again (see engine/runs/exceptions.ts). */
+  /** A task created during the removal waits until its calendar exists again (see engine/runs/schedule-exceptions.ts). */
   async remove(name: string, options?: CallOptions): Promise<boolean> {
     const { settings, tasks } = this.#parts
     checkCalendarName(name)

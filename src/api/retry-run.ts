@@ -17,7 +17,7 @@ import {
   retryPlanOf,
   runToRetry,
 } from './contracts/retry.ts'
-import type { HandlerRegistry } from './handlers/placed-handlers.ts'
+import type { HandlerRegistry } from './handlers/handler-registry.ts'
 import type { Scheduling } from './schedule.ts'
 import type { ChangeOptions } from './types.ts'
 

@@ -18,7 +18,7 @@ import type {
 } from './contracts/common-calls.ts'
 import type { AnyHandlerOptions, HandlerOptions } from './handlers/define-handler.ts'
 import type { GivenTask, GivenTasks, MessageFor, ResultOf } from './handlers/handler-types.ts'
-import type { ContainerOptions, HandlerAtOptions } from './handlers/place-options.ts'
+import type { ContainerOptions, HandlerAtOptions } from './handlers/placement-options.ts'
 import type { Run } from './handlers/run.ts'
 
 export type { LimitOptions } from '../model/task/limits.ts'

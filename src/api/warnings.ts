@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { haveSameCaller, rangePartOf } from '../lib/id-generator.ts'
 import { nodeNamer, printable } from '../lib/text.ts'
 import { heldAdvice } from '../model/task/held.ts'
-import { MissingReplicaMonitor } from '../model/task/missing-copies.ts'
+import { MissingReplicaMonitor } from '../model/task/missing-replicas.ts'
 import type { StatusView, TaskView } from '../model/task/views.ts'
 import type { CallResponses, EngineEvent } from '../model/wire/calls.ts'
 

@@ -7,7 +7,12 @@
 import { Socket as Datagrams } from 'node:dgram'
 import { Socket } from 'node:net'
 import { SystemClock } from '../adapters/system/system-clock.ts'
-import { type CheckedRun, ReplayCheck, SANDBOX_ERROR_TEXT, type StoredTask } from '../api/steps/rehearsal.ts'
+import {
+  type CheckedRun,
+  ReplayCheck,
+  SANDBOX_ERROR_TEXT,
+  type StoredTask,
+} from '../api/steps/replay-check.ts'
 import { loadHandlers } from './up/handlers-file.ts'
 
 /** The first response signals that the handlers are loaded. Each later response covers one batch of tasks. */

@@ -7,7 +7,7 @@ import type { ApiAccess } from '../adapters/system/api-files.ts'
 import type { CommonCalls, ScheduledBody } from '../api/contracts/common-calls.ts'
 import { isCarillonError } from '../errors.ts'
 import type { HttpClient } from '../http/client.ts'
-import { RequestTooLarge } from '../http/foreign-answers.ts'
+import { RequestTooLarge } from '../http/foreign-responses.ts'
 import type { ErrorBody } from '../http/schemas/shared.ts'
 
 export type RemoteScheduleResult = ScheduledBody | ErrorBody

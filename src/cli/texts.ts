@@ -4,7 +4,7 @@
  */
 
 import { jitterText } from '../model/task/schedule/auto-jitter.ts'
-import { exceptionsText } from '../model/task/schedule/calendars/words.ts'
+import { exceptionsText } from '../model/task/schedule/calendars/exceptions-text.ts'
 import { DURATION_UNITS, formatExactDuration } from '../model/task/schedule/duration.ts'
 import type { Schedule } from '../model/task/schedule/schedule.ts'
 import { localFields } from '../model/task/schedule/zone.ts'

@@ -10,7 +10,7 @@ import { addressText, CONNECTION_TIMEOUTS, limitConnections, urlOf } from '../ad
 import type { TlsFiles } from '../api/contracts/server.ts'
 import { CarillonError } from '../errors.ts'
 import { linesOfFile } from '../lib/text.ts'
-import { handleParserErrors } from './error-answers.ts'
+import { handleParserErrors } from './error-responses.ts'
 import { STREAMS_MAX } from './event-streams.ts'
 
 export interface ListeningServer {

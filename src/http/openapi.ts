@@ -2,7 +2,7 @@
 
 import { isJsonCompatible } from '../lib/json-schema.ts'
 import { TASK_SCHEMA } from '../model/task/options/options.ts'
-import { PROBLEM_TYPE } from './error-answers.ts'
+import { PROBLEM_TYPE } from './error-responses.ts'
 import type { Route } from './route.ts'
 import { ERROR, EVENT, PROBLEM, SCHEDULED } from './schemas/shared.ts'
 import { DRAIN, RING, RUN, STATUS, TASK } from './schemas/views.ts'

@@ -13,7 +13,7 @@ import { backoffMs, sleep } from '../lib/try-again.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import type { Origin } from '../model/task/policy-text.ts'
 import { ORIGIN_HEADER, type PROGRAM_ORIGIN } from './contract.ts'
-import { foreignError } from './foreign-answers.ts'
+import { foreignError } from './foreign-responses.ts'
 
 export interface TransportOptions {
   /** The URL of one node, or the URLs of several nodes in the same mesh. */

@@ -4,7 +4,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { createNode, type DashboardHandler, type Node, type Run } from '../../src/index.ts'
 import { carillon } from '../../src/integrations/frameworks/fastify.ts'
 import { createTestMesh } from '../../testing/index.ts'
-import { ClientFixture } from '../support/client-bed.ts'
+import { ClientFixture } from '../support/client-fixture.ts'
 
 const statusRequest = (path: string) => new Request(`http://app.test${path}/v1/status`)
 

@@ -3,7 +3,7 @@
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { CursorOptions, Store, StoreCursor, StoreOp } from '../../src/ports/store.ts'
-import { CursorChecker } from './cursor-judge.ts'
+import { CursorChecker } from './cursor-checker.ts'
 
 export interface StoreUnderTest {
   readonly store: Store

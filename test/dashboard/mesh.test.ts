@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { arcsOf } from '../../dashboard/arcs.ts'
-import { meshIssues } from '../../dashboard/mesh-needs.ts'
+import { meshIssues } from '../../dashboard/mesh-issues.ts'
 import type { MeshView, RingView, StatusView } from '../../src/model/task/views.ts'
 
 const NOW = Date.UTC(2026, 9, 24, 12)

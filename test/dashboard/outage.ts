@@ -13,9 +13,9 @@ import { gzipSync } from 'node:zlib'
 import { buildPage } from '../../scripts/dashboard.ts'
 import { HttpClient } from '../../src/http/client.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
+import { checkCount, click, expectAccessible, holds, signIn } from '../support/dashboard-helpers.ts'
 import { freePort } from '../support/free-port.ts'
 import { NodeProcess } from '../support/node-process.ts'
-import { checkCount, click, expectAccessible, holds, signIn } from '../support/page-looks.ts'
 
 const TOKEN = 'a-token-that-only-this-test-knows'
 /** Each run has two events. */

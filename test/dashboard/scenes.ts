@@ -9,7 +9,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { buildPage } from '../../scripts/dashboard.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
-import { checkCount, expectAccessible, holds, signIn, write } from '../support/page-looks.ts'
+import { checkCount, expectAccessible, holds, signIn, write } from '../support/dashboard-helpers.ts'
 import { openScene, SCENE_TOKEN, type Scene } from './scene.ts'
 
 const DOCS = join(import.meta.dirname, '../../docs')

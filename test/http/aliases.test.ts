@@ -1,7 +1,7 @@
 import { expect, onTestFinished, test } from 'vitest'
 import { HttpClient } from '../../src/http/client.ts'
 import type { Run } from '../../src/index.ts'
-import { ApiFixture } from './bed.ts'
+import { ApiFixture } from './api-fixture.ts'
 
 const workflow = (step: string) => async (run: Run) => {
   const result = await run.step(step, () => step)

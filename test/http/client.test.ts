@@ -3,7 +3,7 @@ import { createServer as createTcp } from 'node:net'
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
 import { HttpClient } from '../../src/http/client.ts'
 import type { MeshEvent } from '../../src/model/wire/events.ts'
-import { ApiFixture } from './bed.ts'
+import { ApiFixture } from './api-fixture.ts'
 
 let bed: ApiFixture
 let client: HttpClient

@@ -8,7 +8,7 @@ import type { Task } from '../../src/api/types.ts'
 import { createHttpClient } from '../../src/http/index.ts'
 import type { RunView } from '../../src/model/task/views.ts'
 import { importsOf, ROOT } from '../architecture/source.ts'
-import { ApiFixture } from './bed.ts'
+import { ApiFixture } from './api-fixture.ts'
 
 interface Handlers {
   double: (run: { payload: number }) => Promise<number>

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { Failures } from '../../src/http/failures.ts'
 import { NonRetryableError } from '../../src/index.ts'
-import { ApiFixture } from './bed.ts'
+import { ApiFixture } from './api-fixture.ts'
 
 let bed: ApiFixture
 let isMended: boolean

@@ -3,8 +3,8 @@ import fc from 'fast-check'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { ROUTES } from '../../src/http/routes.ts'
 import { compile } from '../../src/lib/json-schema.ts'
-import { ApiFixture } from './bed.ts'
-import { type Description, type DrawnRequest, requestsOf, resolved } from './drawn.ts'
+import { ApiFixture } from './api-fixture.ts'
+import { type Description, type DrawnRequest, requestsOf, resolved } from './random-requests.ts'
 
 let bed: ApiFixture
 let api: Description

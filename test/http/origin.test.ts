@@ -5,7 +5,7 @@
 
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { HttpNode } from '../../src/cli/http-node.ts'
-import { ApiFixture } from './bed.ts'
+import { ApiFixture } from './api-fixture.ts'
 
 let bed: ApiFixture
 beforeEach(async () => {

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { ROUTES } from '../../src/http/routes.ts'
 import { compile } from '../../src/lib/json-schema.ts'
-import { type Answer, ApiFixture } from './bed.ts'
+import { type Answer, ApiFixture } from './api-fixture.ts'
 
 let bed: ApiFixture
 

@@ -3,7 +3,7 @@ import { createServer } from 'node:net'
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { createNode } from '../../src/index.ts'
-import { ApiFixture } from './bed.ts'
+import { ApiFixture } from './api-fixture.ts'
 
 let bed: ApiFixture
 

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { NonRetryableError } from '../../src/api/handlers/run-errors.ts'
 import type { RunView } from '../../src/model/task/views.ts'
-import { NodeFixture } from './bed.ts'
+import { NodeFixture } from './fixture.ts'
 
 let bed: NodeFixture
 

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { NonRetryableError } from '../../src/api/handlers/run-errors.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 let bed: NodeFixture
 let aborted: unknown[]

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import { listed, NodeFixture } from './bed.ts'
+import { listed, NodeFixture } from './fixture.ts'
 
 let bed: NodeFixture
 

@@ -12,7 +12,7 @@ import { callerIdOfRun } from '../../src/model/task/derived-ids.ts'
 import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
 import type { Schedule } from '../../src/model/task/schedule/schedule.ts'
 import type { RunView, TaskView } from '../../src/model/task/views.ts'
-import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const SPEC = {
   name: 'quick',

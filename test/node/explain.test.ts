@@ -2,7 +2,7 @@
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { Explanation } from '../../src/model/task/views.ts'
-import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const MINUTE = 60_000
 const HOUR = 60 * MINUTE

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { BEGAN_AT, listed, NodeFixture } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture } from './fixture.ts'
 
 let bed: NodeFixture
 

@@ -3,7 +3,7 @@
 import { afterEach, expect, test } from 'vitest'
 import type { HangingRun } from '../../src/model/task/hanging.ts'
 import { hangingReason, hangingTitle } from '../../src/model/task/hanging.ts'
-import { BEGAN_AT, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const MINUTE = 60_000
 let bed: NodeFixture

@@ -6,7 +6,7 @@
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../sim/seeded-random.ts'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const SEEDS = 25
 const STEPS = 60

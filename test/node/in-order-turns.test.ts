@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
-import { NodeFixture, SHORT_SEGMENTS } from './bed.ts'
+import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const TASK = { name: 'sync', tenant: 'acme', inOrder: true } as const
 

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, test } from 'vitest'
-import { listed, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
+import { listed, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 /** Tests the states and last-run summaries in task lists. */
 

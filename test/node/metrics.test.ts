@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { HANDLERS_MAX, OTHER_HANDLERS_LABEL } from '../../src/engine/events/events.ts'
 import type { Buckets } from '../../src/lib/histogram.ts'
-import { NodeFixture } from './bed.ts'
+import { NodeFixture } from './fixture.ts'
 
 /** The value of each sample by its labels. */
 function samplesOf(bed: NodeFixture, name: string): Record<string, number | Buckets> {

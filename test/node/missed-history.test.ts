@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { BEGAN_AT, listed, NodeFixture } from './bed.ts'
+import { BEGAN_AT, listed, NodeFixture } from './fixture.ts'
 
 test('the history lists the occurrence that catches up as completed only, also after a restart', async () => {
   const bed = new NodeFixture()

@@ -5,7 +5,7 @@
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { TaskOptions } from '../../src/api/types.ts'
-import { NodeFixture, SHORT_SEGMENTS } from './bed.ts'
+import { NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const SECOND = 1000
 const MINUTE = 60 * SECOND

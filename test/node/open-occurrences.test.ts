@@ -4,7 +4,7 @@
  */
 
 import { describe, expect, test } from 'vitest'
-import { BEGAN_AT, NodeFixture } from './bed.ts'
+import { BEGAN_AT, NodeFixture } from './fixture.ts'
 
 /** Returns the scheduled times that ran. They are sorted because recovered runs interleave with newly due runs. */
 const instantsOf = (bed: NodeFixture): number[] =>

@@ -3,7 +3,7 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
 import { type MembershipStatus, Readiness } from '../../src/engine/mesh/readiness.ts'
-import { MeshFixture } from '../engine/mesh/bed.ts'
+import { MeshFixture } from '../engine/mesh/fixture.ts'
 
 const JOIN = ['a:1', 'b:1']
 const SHUT_OUT_MS = 10_000

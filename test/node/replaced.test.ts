@@ -3,7 +3,7 @@
 import { afterEach, describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../sim/seeded-random.ts'
 import type { TaskOptions } from '../../src/api/types.ts'
-import { BEGAN_AT, NodeFixture, SHORT_SEGMENTS } from './bed.ts'
+import { BEGAN_AT, NodeFixture, SHORT_SEGMENTS } from './fixture.ts'
 
 const MINUTE = 60_000
 const HOUR = 60 * MINUTE

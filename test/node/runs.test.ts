@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { LocalNode } from '../../src/api/local-node.ts'
 import type { Task } from '../../src/api/types.ts'
-import { listed, NodeFixture } from './bed.ts'
+import { listed, NodeFixture } from './fixture.ts'
 
 let bed: NodeFixture
 

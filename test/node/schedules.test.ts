@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { TaskOptions } from '../../src/model/task/options/options.ts'
-import { BEGAN_AT, NodeFixture } from './bed.ts'
+import { BEGAN_AT, NodeFixture } from './fixture.ts'
 
 let bed: NodeFixture
 

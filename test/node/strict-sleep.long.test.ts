@@ -10,8 +10,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { freePort } from '../support/free-port.ts'
 import { eventually, SECRET } from '../support/loopback-nodes.ts'
+import { brokenGuarantees, openOf, type StrictTask } from '../support/strict-checker.ts'
 import { type Report, StrictNode } from '../support/strict-node.ts'
-import { brokenGuarantees, openOf, type StrictTask } from '../support/strict-story.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'carillon-strict-'))
 const story = join(dir, 'story')

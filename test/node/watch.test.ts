@@ -2,7 +2,7 @@
 
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { MeshEvent, WatchFilter } from '../../src/api/types.ts'
-import { NodeFixture } from './bed.ts'
+import { NodeFixture } from './fixture.ts'
 
 let bed: NodeFixture
 

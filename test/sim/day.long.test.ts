@@ -7,7 +7,7 @@ import { describe, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
 import type { TaskOptions } from '../../src/model/task/options/options.ts'
 import { expectedOccurrences, offsetReader, walk } from '../model/task/minute-stepper.ts'
-import { BEGAN_AT, NodeFixture } from '../node/bed.ts'
+import { BEGAN_AT, NodeFixture } from '../node/fixture.ts'
 
 const HOUR_MS = 3_600_000
 const DAY_MS = 24 * HOUR_MS

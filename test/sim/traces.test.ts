@@ -11,7 +11,7 @@ import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
 import { ByteReader, ByteWriter } from '../../src/lib/bytes.ts'
 import { type DefinitionInput, writeDefinition } from '../../src/model/task/definition.ts'
 import { MESSAGE, SCHEDULE_STATUS } from '../../src/model/wire/frame.ts'
-import { listed, NodeFixture, SHORT_SEGMENTS } from '../node/bed.ts'
+import { listed, NodeFixture, SHORT_SEGMENTS } from '../node/fixture.ts'
 
 let bed: NodeFixture
 

@@ -9,7 +9,6 @@ import { readFileSync } from 'node:fs'
 import { SeededRandom } from '../../sim/seeded-random.ts'
 import type { MeshView } from '../../src/model/task/views.ts'
 import { againInNamespaces, type Family, type Loss, ownNamespaces } from '../support/namespaces.ts'
-import { Clients } from './partition-clients.ts'
 import {
   type Acknowledged,
   type Attempt,
@@ -23,7 +22,8 @@ import {
   type Trouble,
   unarmed,
   unequal,
-} from './partition-judge.ts'
+} from './partition-checker.ts'
+import { Clients } from './partition-clients.ts'
 import { Machines } from './partition-machines.ts'
 import { LONG, SCENARIOS, type Scenario } from './partition-scenarios.ts'
 

@@ -4,7 +4,7 @@
  */
 
 import { SeededRandom } from '../../sim/seeded-random.ts'
-import { type Acknowledged, AT_MOST_ONCE } from './partition-judge.ts'
+import { type Acknowledged, AT_MOST_ONCE } from './partition-checker.ts'
 import type { Answer, Machines, Planned } from './partition-machines.ts'
 
 const PAUSE_MS = 70

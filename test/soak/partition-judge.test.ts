@@ -11,7 +11,7 @@ import {
   type Trouble,
   unarmed,
   unequal,
-} from './partition-judge.ts'
+} from './partition-checker.ts'
 
 const STORY = `S a@10 a 0 10 10
 S a@10 a 1 5000 10

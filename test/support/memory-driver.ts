@@ -11,7 +11,7 @@ import type {
   RecordName,
   VersionedRecord,
 } from '../../src/adapters/stores/databases/records/driver.ts'
-import { bytesOf } from '../../src/adapters/stores/databases/records/parts.ts'
+import { bytesOf } from '../../src/adapters/stores/databases/records/entry-ops.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { fromLatin1, toLatin1 } from '../../src/lib/bytes.ts'
 

@@ -4,7 +4,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import type { StrictTask } from './strict-story.ts'
+import type { StrictTask } from './strict-checker.ts'
 
 const PROGRAM = join(import.meta.dirname, 'strict-program.ts')
 const CLOCK = join(import.meta.dirname, 'movable-clock.mjs')

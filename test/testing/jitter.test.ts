@@ -2,7 +2,7 @@
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import type { TaskOptions } from '../../src/index.ts'
-import { exceptionsText } from '../../src/model/task/schedule/calendars/words.ts'
+import { exceptionsText } from '../../src/model/task/schedule/calendars/exceptions-text.ts'
 import { Jitter } from '../../src/model/task/schedule/jitter.ts'
 import { stableJitter } from '../../src/model/task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../src/model/task/schedule/schedule.ts'

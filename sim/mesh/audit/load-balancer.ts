@@ -6,8 +6,8 @@ import { SimulatedProcess } from '../../process.ts'
 import { pickOf, type SeededRandom } from '../../seeded-random.ts'
 import type { Trace } from '../../trace.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
+import { createLibraryClient } from '../tasks/application-worker.ts'
 import type { TaskNode } from '../tasks/engine-link.ts'
-import { createLibraryClient } from '../tasks/front-worker.ts'
 import type { Reply } from './audit-history.ts'
 
 export interface BalancerPorts {

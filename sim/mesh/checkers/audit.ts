@@ -11,7 +11,7 @@ import { type AuditedTask, acksOf, type Invocation, type ReportedEnd } from '../
 import type { MeshHistory } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { conflictingEnds, describeEnd, fenceViolation, isFailure, publishedEnds } from './strict-run.ts'
-import { formatTimeline, waitsForClock } from './task-story.ts'
+import { formatTimeline, waitsForClock } from './task-log.ts'
 
 interface Evidence {
   readonly history: MeshHistory

@@ -9,7 +9,7 @@
 import type { StoreId } from '../../../src/protocols/membership/view.ts'
 import type { MeshHistory, StoreStart, ViewReport } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { overloadDelayMs } from './trouble.ts'
+import { overloadDelayMs } from './fault-queries.ts'
 
 /** Upper bound on the duration of a synced write. */
 const SYNC_MS_MAX = 1000

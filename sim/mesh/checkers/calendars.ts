@@ -8,9 +8,9 @@
 
 import type { CronSchedule, EverySchedule } from '../../../src/model/task/schedule/schedule.ts'
 import { expectedOccurrences } from '../../checkers/calendar.ts'
-import { outdatedOffsets } from '../old-rules.ts'
+import { outdatedOffsets } from '../outdated-zones.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
-import { latestWall } from './by-hand.ts'
+import { latestWall } from './manual-runs.ts'
 
 export class Calendars {
   /** The occurrences according to current time zone data. */

@@ -9,11 +9,10 @@
  * Strict tasks have no exemptions. The retry of an already executed call is never an exemption.
  */
 
-import { IN_FLIGHT_MS } from '../../checkers/story.ts'
+import { IN_FLIGHT_MS } from '../../checkers/task-log.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { formatTimeline, guaranteeOf } from './task-story.ts'
 import {
   explainRestart,
   maxNodesDown,
@@ -22,7 +21,8 @@ import {
   wasOverloaded,
   wasPartitionedOrPaused,
   wereSeveralDown,
-} from './trouble.ts'
+} from './fault-queries.ts'
+import { formatTimeline, guaranteeOf } from './task-log.ts'
 
 /**
  * With one replica, a cancellation can be acknowledged while the run is in transit to another node. The abort follows

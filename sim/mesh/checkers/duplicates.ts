@@ -1,17 +1,17 @@
 /**
  * Checks for duplicate execution. A run may start again after a failed attempt. A start after a completion, or during
- * another attempt, must be explained by a fault of the nodes involved (repetition.ts). Explained duplicates are
+ * another attempt, must be explained by a fault of the nodes involved (duplicate-causes.ts). Explained duplicates are
  * counted.
  */
 
-import { IN_FLIGHT_MS, runsOf } from '../../checkers/story.ts'
+import { IN_FLIGHT_MS, runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { explainDuplicate } from './repetition.ts'
-import { formatTimeline, hasCompleted, timeoutAt } from './task-story.ts'
-import { overloadDelayMs } from './trouble.ts'
+import { explainDuplicate } from './duplicate-causes.ts'
+import { overloadDelayMs } from './fault-queries.ts'
+import { formatTimeline, hasCompleted, timeoutAt } from './task-log.ts'
 
 /** Tolerance for the rounding of timers and start times. */
 const ROUNDING_TOLERANCE_MS = 2

@@ -5,17 +5,18 @@
 
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { parseRunId } from '../../../src/model/task/ids.ts'
-import { IN_FLIGHT_MS, runsOf } from '../../checkers/story.ts'
+import { IN_FLIGHT_MS, runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
-import { isLostManualRun, mayBeLostWithDisk } from './by-hand.ts'
 import { type MeshChecker, seconds } from './checker.ts'
+import { FORWARDING_MS_MAX, ownersOf, replicatedBy } from './duplicate-causes.ts'
+import { hadAnyFault, hadPartition, mayHaveSplitBrain, ranWithin, wasOverloaded } from './fault-queries.ts'
+import { isLostManualRun, mayBeLostWithDisk } from './manual-runs.ts'
 import { clockCaughtUpAt } from './own-clock.ts'
 import { isPoison, unfoundedPoison } from './poison.ts'
-import { FORWARDING_MS_MAX, ownersOf, replicatedBy } from './repetition.ts'
 import {
   type FinalTaskState,
   finalStateOf,
@@ -27,9 +28,8 @@ import {
   poisonRuns,
   timeoutAt,
   unknownRunsOf,
-} from './task-story.ts'
+} from './task-log.ts'
 import { COLLISION_SHIFT_MS, SETTLE_MS } from './timeliness.ts'
-import { hadAnyFault, hadPartition, mayHaveSplitBrain, ranWithin, wasOverloaded } from './trouble.ts'
 
 /** Tasks that become due within this time of the simulation's end may still be retrying. */
 export const END_MARGIN_MS = 30_000

@@ -13,10 +13,10 @@ import { PACED_MAX, PACED_RATE, PACED_TENANT_MAX } from '../flow/flow-handlers.t
 import type { FlowHistory, FlowInvocation, FlowTask } from '../flow/flow-history.ts'
 import type { MeshHistory } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
+import { explainSplitBrain, ownersOf } from './duplicate-causes.ts'
+import { linkFaultsOf, ranWithin, wasOverloaded } from './fault-queries.ts'
 import { clockCaughtUpAt } from './own-clock.ts'
-import { explainSplitBrain, ownersOf } from './repetition.ts'
-import { formatTimeline, hasPoisonRun } from './task-story.ts'
-import { linkFaultsOf, ranWithin, wasOverloaded } from './trouble.ts'
+import { formatTimeline, hasPoisonRun } from './task-log.ts'
 
 /** A task may wait this long behind other runs of its handler. */
 const QUEUE_WAIT_MS_MAX = 60_000

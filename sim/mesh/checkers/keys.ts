@@ -3,10 +3,10 @@
  * afterwards.
  */
 
-import { runsOf } from '../../checkers/story.ts'
+import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { formatTimeline, guaranteeOf } from './task-story.ts'
+import { formatTimeline, guaranteeOf } from './task-log.ts'
 
 export const keys: MeshChecker = {
   name: 'keys',

@@ -14,7 +14,7 @@ const GROWTH_MAX = 10
 const RUNNING_MAX = 100
 /**
  * After a crash, the interrupted runs and up to 100 possibly started runs stay queued for up to a minute
- * (src/engine/runs/recovery.ts).
+ * (src/engine/runs/crash-recovery.ts).
  */
 const QUEUED_MAX = RUNNING_MAX + 100
 /** Time that a node may take to notice free disk space. It polls once per second. */

@@ -5,9 +5,9 @@ import { FLOW_HANDLERS } from '../flow/flow-handlers.ts'
 import type { MeshHistory } from '../history.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { TIMED_HANDLER } from '../timing/timing-history.ts'
-import { FORWARDING_MS_MAX } from './repetition.ts'
-import { poisonRuns } from './task-story.ts'
-import { mayHaveSplitBrain } from './trouble.ts'
+import { FORWARDING_MS_MAX } from './duplicate-causes.ts'
+import { mayHaveSplitBrain } from './fault-queries.ts'
+import { poisonRuns } from './task-log.ts'
 
 export function isPoison(history: MeshHistory, runId: string): boolean {
   return poisonRuns(history).some(({ id }) => id === runId)

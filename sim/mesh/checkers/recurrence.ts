@@ -6,16 +6,17 @@
 
 import { parseRunId } from '../../../src/model/task/ids.ts'
 import type { CronSchedule, EverySchedule } from '../../../src/model/task/schedule/schedule.ts'
-import { runsOf } from '../../checkers/story.ts'
+import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
-import { latestWall, mayBeManualRun } from './by-hand.ts'
 import { Calendars } from './calendars.ts'
 import { type MeshChecker, seconds } from './checker.ts'
+import { explainSplitBrain } from './duplicate-causes.ts'
 import { END_MARGIN_MS, mayHaveFinished } from './durability.ts'
-import { explainSplitBrain } from './repetition.ts'
+import { hadAnyFault } from './fault-queries.ts'
+import { latestWall, mayBeManualRun } from './manual-runs.ts'
 import {
   type FinalTaskState,
   finalStateOf,
@@ -23,9 +24,8 @@ import {
   guaranteeOf,
   poisonRuns,
   unknownRunsOf,
-} from './task-story.ts'
+} from './task-log.ts'
 import { COLLISION_SHIFT_MS, LATE_MS_MAX, SETTLE_MS } from './timeliness.ts'
-import { hadAnyFault } from './trouble.ts'
 
 /** Longest time for which a range can have no owner. It bounds the number of occurrences to catch up. */
 const OUTAGE_MS_MAX = 300_000

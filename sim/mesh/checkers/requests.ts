@@ -7,9 +7,9 @@
 import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { MeshChecker } from './checker.ts'
-import { wasWronglyDeclaredAway } from './repetition.ts'
-import { formatTimeline, guaranteeOf } from './task-story.ts'
-import { explainRestart, findPartitionOrPause, maxNodesDown, QUORUM_LOSS_COUNT } from './trouble.ts'
+import { wasWronglyDeclaredAway } from './duplicate-causes.ts'
+import { explainRestart, findPartitionOrPause, maxNodesDown, QUORUM_LOSS_COUNT } from './fault-queries.ts'
+import { formatTimeline, guaranteeOf } from './task-log.ts'
 
 export const requests: MeshChecker = {
   name: 'requests',

@@ -15,9 +15,9 @@ import type { MeshHistory } from '../history.ts'
 import { itemKey } from '../steps/sagas.ts'
 import type { Batch, SagaTask, StepEvent, Trip, WorkflowInvocation } from '../steps/step-history.ts'
 import type { MeshChecker } from './checker.ts'
-import { explainSplitBrain, ownersOf, replicatedBy } from './repetition.ts'
+import { explainSplitBrain, ownersOf, replicatedBy } from './duplicate-causes.ts'
 import { failureKindOf, formatStepTimeline, UNFINISHED } from './steps.ts'
-import { waitsForClock } from './task-story.ts'
+import { waitsForClock } from './task-log.ts'
 
 export const sagas: MeshChecker = {
   name: 'sagas',

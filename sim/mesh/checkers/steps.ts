@@ -27,9 +27,9 @@ import {
 } from '../steps/step-history.ts'
 import type { MeshOp } from '../tasks/mesh-op.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { explainSplitBrain, FORWARDING_MS_MAX, ownersOf } from './repetition.ts'
-import { formatTimeline, guaranteeOf, waitsForClock } from './task-story.ts'
-import { overloadDelayMs } from './trouble.ts'
+import { explainSplitBrain, FORWARDING_MS_MAX, ownersOf } from './duplicate-causes.ts'
+import { overloadDelayMs } from './fault-queries.ts'
+import { formatTimeline, guaranteeOf, waitsForClock } from './task-log.ts'
 
 export const UNFINISHED = 'has not ended'
 

@@ -4,14 +4,14 @@
  * history report the same outcome, and only a completion has follow-ups.
  */
 
-import { IN_FLIGHT_MS, runsOf } from '../../checkers/story.ts'
+import { IN_FLIGHT_MS, runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import type { ReportedEnd } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { conflictingEnds, describeEnd, fenceViolation, publishedEnds } from './strict-run.ts'
-import { formatTimeline, guaranteeOf } from './task-story.ts'
+import { formatTimeline, guaranteeOf } from './task-log.ts'
 
 export const strict: MeshChecker = {
   name: 'strict',

@@ -3,14 +3,14 @@
  * are no faults.
  */
 
-import { runsOf } from '../../checkers/story.ts'
+import { runsOf } from '../../checkers/task-log.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshTaskLog } from '../tasks/mesh-op.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { formatTimeline } from './task-story.ts'
-import { hadAnyFault } from './trouble.ts'
+import { hadAnyFault } from './fault-queries.ts'
+import { formatTimeline } from './task-log.ts'
 
 /** Maximum start delay without faults. Tasks have a precision of one second. */
 export const LATE_MS_MAX = 1500

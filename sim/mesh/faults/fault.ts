@@ -10,7 +10,7 @@ import type { Trace } from '../../trace.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshNode } from '../node.ts'
-import type { DstTransition } from '../tasks/calendar-draws.ts'
+import type { DstTransition } from '../tasks/dst-schedules.ts'
 
 /** The targets, duration and strength of one fault injection. */
 interface FaultParameters {

@@ -5,7 +5,7 @@
 
 import type { Run } from '../../../src/api/handlers/run.ts'
 import { type HandlerLimit, parseHandlerLimit, type Rate, rateText } from '../../../src/model/task/limits.ts'
-import type { Application } from '../tasks/front-worker.ts'
+import type { Application } from '../tasks/application-worker.ts'
 import type { FlowHandler, FlowHistory } from './flow-history.ts'
 
 export const FLOW_HANDLERS: readonly string[] = ['paced', 'sequence'] satisfies readonly FlowHandler[]

@@ -9,8 +9,8 @@ import type { Trace } from '../../trace.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import { SimulatedWorker } from '../../worker.ts'
 import type { MeshHistory } from '../history.ts'
+import type { ApplicationWorker } from './application-worker.ts'
 import type { TaskNode } from './engine-link.ts'
-import type { ApplicationWorker } from './front-worker.ts'
 import type { TaskHistory } from './task-history.ts'
 
 interface MeshWorkerPorts {

@@ -19,7 +19,7 @@ import {
   type Spec,
 } from '../../history.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
-import { type DstTransition, randomCronNear } from './calendar-draws.ts'
+import { type DstTransition, randomCronNear } from './dst-schedules.ts'
 import type { MeshClient } from './mesh-client.ts'
 import type { MeshTaskLog } from './mesh-op.ts'
 import { isLastCallSettled, type PlannedCall } from './planned-calls.ts'

@@ -4,7 +4,7 @@
  */
 
 import type { Run } from '../../../src/api/handlers/run.ts'
-import type { Application } from '../tasks/front-worker.ts'
+import type { Application } from '../tasks/application-worker.ts'
 
 export const TIMED_HANDLER = 'timed'
 

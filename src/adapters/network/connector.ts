@@ -15,7 +15,7 @@ import type { ByteStream, EncryptedLink, LinkCloseReason, LinkTransport } from '
 import type { MeshKeys } from './mesh-secret.ts'
 import type { PeerConnection } from './peer-connection.ts'
 import { CHANNELS_BY_PRIORITY } from './peer-connection.ts'
-import type { RejectionDetails } from './refusals.ts'
+import type { RejectionDetails } from './rejection-reporter.ts'
 
 export const ADMISSION_PROTOCOL = '/carillon/admit/1'
 

@@ -3,7 +3,7 @@
  * secret become peers. libp2p provides just the connections. Membership and gossip are in src/protocols/membership.
  *
  * libp2p.ts creates links, and dialler.ts decides when to dial. connector.ts and admission.ts authenticate peers.
- * duplicate-connections.ts picks one connection per peer. peer-connection.ts and plane-stream.ts transfer frames.
+ * duplicate-connections.ts picks one connection per peer. peer-connection.ts and channel-stream.ts transfer frames.
  */
 
 import { CarillonError, invariant } from '../../errors.ts'
@@ -24,6 +24,7 @@ import {
   resolve,
 } from './addresses.ts'
 import type { RejectionReason, TokenClaim } from './admission-messages.ts'
+import type { ChannelLimits } from './channel-stream.ts'
 import { ADMISSION_PROTOCOL, Connector, protocolOf } from './connector.ts'
 import { type DialHost, Dialler, type DialResult, type EndpointDial } from './dialler.ts'
 import { DuplicateConnections } from './duplicate-connections.ts'
@@ -49,8 +50,7 @@ import {
   WINDOW_BYTES_MAX,
 } from './options.ts'
 import { CHANNELS_BY_PRIORITY, PeerConnection, type PeerConnectionHost } from './peer-connection.ts'
-import type { ChannelLimits } from './plane-stream.ts'
-import { RejectionReporter } from './refusals.ts'
+import { RejectionReporter } from './rejection-reporter.ts'
 import { Rendezvous } from './rendezvous.ts'
 
 interface NetworkPorts {

@@ -4,7 +4,7 @@ import type { NetworkChannel } from '../../ports/network.ts'
 import type { DatabaseFinder, Lan } from './addresses.ts'
 import type { UsedTokenStore } from './join-token.ts'
 import type { MeshAccess } from './mesh-secret.ts'
-import type { ConnectionRejection } from './refusals.ts'
+import type { ConnectionRejection } from './rejection-reporter.ts'
 
 export interface Libp2pNetworkOptions {
   /** The 32-byte seed of the node's private key (see credentials.ts). */

@@ -7,8 +7,8 @@
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { DisconnectReason, NetworkChannel } from '../../ports/network.ts'
 import type { ConnectionHello } from './admission-messages.ts'
+import { type ChannelLimits, ChannelStream } from './channel-stream.ts'
 import type { ByteStream, EncryptedLink, LinkCloseReason } from './libp2p.ts'
-import { type ChannelLimits, ChannelStream } from './plane-stream.ts'
 
 /** The channels in order of write priority. */
 export const CHANNELS_BY_PRIORITY = [

@@ -14,7 +14,7 @@ import { Worker as Thread } from 'node:worker_threads'
 import { startExitGuard } from '../shell/exit-guard.ts'
 import { shellWithoutInheritedFiles } from '../shell/process-group.ts'
 import { createStreamSender, StreamChannel } from '../threads/channels.ts'
-import { heapMbOf } from './left-memory.ts'
+import { heapMbOf } from './retained-memory.ts'
 import { allocateFrameRing, type FrameMessage, SharedFrameReader } from './shared-frames.ts'
 import {
   inheritableNodeFlags,

@@ -18,7 +18,7 @@ import {
   parseContainerOptions,
   parseFileOptions,
   parseHttpOptions,
-} from './place-options.ts'
+} from './placement-options.ts'
 
 /**
  * The handler type that `handlerAt()` returns. `M` is a module type, such as `typeof import('./resize.ts')`,

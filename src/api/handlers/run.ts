@@ -65,7 +65,7 @@ export interface WorkflowServices {
   random(): number
   defer(callback: () => void): void
   setTimer(ms: number, callback: () => void): Timer
-  /** True in a replay check, which only replays recorded steps (see api/steps/rehearsal.ts). */
+  /** True in a replay check, which only replays recorded steps (see api/steps/replay-check.ts). */
   readonly isReplayCheck?: true
 }
 

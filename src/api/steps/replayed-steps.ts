@@ -12,7 +12,7 @@ import { originalKeyOf, stepKeyOf } from '../../model/task/steps/keys.ts'
 import { droppedNote, noteOf } from '../../model/task/steps/notes.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { CallNumbers } from './call-numbers.ts'
-import { UnreplayedSteps } from './left-over.ts'
+import { UnreplayedSteps } from './unreplayed-steps.ts'
 
 const NONE: readonly StepEntry[] = Object.freeze([])
 /** Entry kinds that do not correspond to a call in the handler. */

@@ -1,13 +1,14 @@
 /**
  * Implements the workflow methods for one invocation of a handler. A recorded call returns its stored result
  * (replayed-steps.ts). A new call is executed (step-calls.ts, waits.ts, child-waits.ts), unless a replay mismatch
- * blocks the run (holds.ts) or the run was cancelled (clean-up.ts).
+ * blocks the run (replay-guard.ts) or the run was cancelled (clean-up.ts).
  */
 
 import { CarillonError } from '../../errors.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import type { Instant } from '../../model/task/schedule/instant.ts'
+import { isChunked } from '../../model/task/steps/chunks.ts'
 import { STEP_ENTRY_DEFAULTS, type StepEntry, type StepKind } from '../../model/task/steps/entries.ts'
 import {
   nameOfKey,
@@ -17,7 +18,6 @@ import {
   stepKeyOf,
 } from '../../model/task/steps/keys.ts'
 import { droppedNote, isCleanUp, NOTE, noteEntry, noteOf } from '../../model/task/steps/notes.ts'
-import { isChunked } from '../../model/task/steps/pieces.ts'
 import { Steps } from '../../model/task/steps.ts'
 import { decodeStepUpdate } from '../../model/wire/steps.ts'
 import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
@@ -26,10 +26,11 @@ import { CallOrder, type TrackedCall } from './call-order.ts'
 import { CallSite } from './call-site.ts'
 import { childrenPlan } from './child-groups.ts'
 import { ChildWaits } from './child-waits.ts'
+import { ChunkFetcher } from './chunk-fetcher.ts'
 import { CancellationCleanup } from './clean-up.ts'
-import { ChunkFetcher } from './fetched-pieces.ts'
-import { createHoldReason, ReplayGuard } from './holds.ts'
-import { predictReplay, type ReplayPrediction, type StopPoint } from './outlook.ts'
+import { Compensations } from './compensations.ts'
+import { createHoldReason, ReplayGuard } from './replay-guard.ts'
+import { predictReplay, type ReplayPrediction, type StopPoint } from './replay-prediction.ts'
 import { StepHistory, type StepLookup } from './replayed-steps.ts'
 import { type ActiveStep, StepCalls, type StepFunction } from './step-calls.ts'
 import { StepLog } from './step-log.ts'
@@ -46,7 +47,6 @@ import {
   withLimits,
 } from './step-options.ts'
 import { resultOf } from './step-values.ts'
-import { Compensations } from './undo-steps.ts'
 import { deadlineOf, type ParsedWait, sleepCall, sleepUntilCall, waitCall } from './wait-calls.ts'
 import { WaitIdentity } from './wait-identity.ts'
 import type { Waits } from './waits.ts'

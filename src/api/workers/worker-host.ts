@@ -8,7 +8,7 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { SystemClock } from '../../adapters/system/system-clock.ts'
 import { SystemRandom } from '../../adapters/system/system-random.ts'
 import { createSyncSender, StreamChannel } from '../../adapters/threads/channels.ts'
-import { type RetainedMemoryEvents, RetainedMemoryMonitor } from '../../adapters/workers/left-memory.ts'
+import { type RetainedMemoryEvents, RetainedMemoryMonitor } from '../../adapters/workers/retained-memory.ts'
 import { ThreadChannel } from '../../adapters/workers/shared-frames.ts'
 import {
   MEMORY_ALLOWANCE_TAG,

@@ -3,7 +3,7 @@
  * history. Finished tasks are included while they are retained.
  */
 
-import { decodePosition } from '../../engine/store/history/past-run.ts'
+import { decodePosition } from '../../engine/store/history/history-format.ts'
 import { isCarillonError } from '../../errors.ts'
 import { fromBase64 } from '../../lib/bytes.ts'
 import { paginate } from '../../model/task/options/run-filter.ts'

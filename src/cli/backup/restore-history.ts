@@ -1,7 +1,7 @@
 /** Restores the run history of a backup. A page that is too large for a body parser or proxy is split until its parts fit. */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
-import { RequestTooLarge } from '../../http/foreign-answers.ts'
+import { RequestTooLarge } from '../../http/foreign-responses.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import { pluralize } from '../arguments.ts'
 import type { RemoteNode } from '../remote.ts'

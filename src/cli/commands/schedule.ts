@@ -13,7 +13,7 @@ import type { CalendarOptions } from '../../model/task/schedule/calendars/option
 import { parseInterval } from '../../model/task/schedule/cron-advice.ts'
 import { quartzInterpretation } from '../../model/task/schedule/foreign/cron-fields.ts'
 import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
-import { CHUNK_TASK_NAME } from '../../model/task/steps/pieces.ts'
+import { CHUNK_TASK_NAME } from '../../model/task/steps/chunks.ts'
 import { dependencyIdsOf, whenText } from '../../model/task/when.ts'
 import { CliError, EXIT, omitUndefined, parseDurationArg, parseJsonArg, usageError } from '../arguments.ts'
 import { reportLines } from '../calendar-report.ts'

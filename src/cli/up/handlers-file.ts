@@ -14,7 +14,7 @@ import {
   type Runtime,
   typeScriptUnsupportedMessage,
 } from '../../api/handlers/handler-file.ts'
-import type { HandlerAtOptions } from '../../api/handlers/place-options.ts'
+import type { HandlerAtOptions } from '../../api/handlers/placement-options.ts'
 import { textOfBytes } from '../../lib/text.ts'
 import { CliError, usageError } from '../arguments.ts'
 import { unreadableFileError } from '../context.ts'

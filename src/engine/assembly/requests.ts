@@ -11,7 +11,7 @@ import { RequestRouter, Subscribers } from '../requests/request-router.ts'
 import { ScheduleCalls } from '../requests/schedule.ts'
 import { Settings } from '../requests/settings.ts'
 import type { EngineContext } from '../runs/context.ts'
-import { RemoteStepUpdates } from '../runs/remote-attempts.ts'
+import { RemoteStepUpdates } from '../runs/remote-step-updates.ts'
 import type { EngineBase } from './base.ts'
 import type { Execution } from './execution.ts'
 

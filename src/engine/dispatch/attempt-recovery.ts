@@ -1,11 +1,11 @@
 /** Lets running attempts survive the loss of a connection or an engine. See docs/internals/failover.md. */
 
-import { type AttemptQuery, parseReportedAttempts } from '../../model/wire/roll-call.ts'
+import { type AttemptQuery, parseReportedAttempts } from '../../model/wire/attempt-reconciliation.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { StoredRegistration } from '../store/meta.ts'
+import { ATTEMPT_REPORT_TIMEOUT_MS, type AttemptReconciler } from './attempt-reconciler.ts'
 import type { DueRun } from './due-run.ts'
 import type { InFlightAttempts } from './in-flight-attempts.ts'
-import { ATTEMPT_REPORT_TIMEOUT_MS, type AttemptReconciler } from './roll-call.ts'
 import type { Attempt, WorkerConnection } from './worker-connection.ts'
 import type { Workers } from './workers.ts'
 

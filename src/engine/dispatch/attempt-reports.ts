@@ -1,6 +1,6 @@
 /**
  * Buffers what a worker has reported about an attempt, so that the reports can be replayed to an engine that takes the
- * attempt over. Nodes buffer for the next engine in a database slot (left-runs.ts). Clients buffer for any engine that
+ * attempt over. Nodes buffer for the next engine in a database slot (detached-runs.ts). Clients buffer for any engine that
  * asks (engine/mesh/client/proxied-runs.ts).
  *
  * Step messages stay buffered until they are acknowledged. Delivering one twice is safe, because step entries merge.

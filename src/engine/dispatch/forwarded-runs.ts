@@ -16,7 +16,7 @@
 
 import { invariant } from '../../errors.ts'
 import type { ByteWriter } from '../../lib/bytes.ts'
-import type { AttemptQuery, Resume } from '../../model/wire/roll-call.ts'
+import type { AttemptQuery, Resume } from '../../model/wire/attempt-reconciliation.ts'
 import {
   type AbortReason,
   bareOutcome,
@@ -24,11 +24,11 @@ import {
   type OutcomeMessage,
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
+import { DetachedRuns } from './detached-runs.ts'
 import type { Dispatcher, RunDispatcher } from './dispatcher.ts'
 import type { DispatcherHost, DueRun } from './due-run.ts'
 import type { ForwardedRun } from './forwarded-run.ts'
 import { ForwardingLink, type ForwardingLinkHost, type LinkWorker } from './forwarding-link.ts'
-import { DetachedRuns } from './left-runs.ts'
 import type { Workers } from './workers.ts'
 
 export interface ForwardedRunsOptions {

@@ -8,8 +8,8 @@
  *   back.
  * - When the link is lost, reporting stops and running attempts are aborted. The owner restarts them.
  * - Attempts that the owner has detached for its successor keep running, and are listed in the first hello to the
- *   successor (left-runs.ts).
- * - Clients always keep their attempts. The queries that locate those attempts pass through this link (roll-call.ts).
+ *   successor (detached-runs.ts).
+ * - Clients always keep their attempts. The queries that locate those attempts pass through this link (attempt-reconciler.ts).
  */
 
 import { invariant } from '../../errors.ts'
@@ -17,7 +17,6 @@ import { type ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import type { HandlerLimit } from '../../model/task/limits.ts'
 import { TENANT_BYTES_MAX } from '../../model/task/policy-text.ts'
 import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
-import { ITEMS_MAX, MESSAGE } from '../../model/wire/frame.ts'
 import {
   type AttemptQuery,
   type ClientRegistration,
@@ -25,7 +24,8 @@ import {
   readAttemptQuery,
   readResume,
   writeReconciliation,
-} from '../../model/wire/roll-call.ts'
+} from '../../model/wire/attempt-reconciliation.ts'
+import { ITEMS_MAX, MESSAGE } from '../../model/wire/frame.ts'
 import { extractStepUpdate, STEPS_MESSAGE_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
@@ -42,8 +42,8 @@ import {
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { nameOfAttempt } from './attempt-reports.ts'
+import type { DetachedRuns } from './detached-runs.ts'
 import { ForwardedRun, type RunOrigin } from './forwarded-run.ts'
-import type { DetachedRuns } from './left-runs.ts'
 
 /** The worker side of a link, as seen by the connection to the peer engine. */
 export interface LinkWorker {

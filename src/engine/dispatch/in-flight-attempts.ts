@@ -5,7 +5,7 @@
  */
 
 import { invariant } from '../../errors.ts'
-import type { Resume } from '../../model/wire/roll-call.ts'
+import type { Resume } from '../../model/wire/attempt-reconciliation.ts'
 import {
   type AbortReason,
   bareOutcome,

@@ -1,6 +1,6 @@
 /**
  * The queue of one handler's runs. Higher priorities go first. Within a priority, tenants are served round-robin
- * (tenant-turns.ts), and each tenant's runs are FIFO. To prevent starvation, one in every LOW_PRIORITY_INTERVAL runs is
+ * (tenant-queues.ts), and each tenant's runs are FIFO. To prevent starvation, one in every LOW_PRIORITY_INTERVAL runs is
  * the oldest run of a lower priority.
  *
  * Withdrawing a run is O(1), because it leaves a stale entry that is skipped later. An entry is stale if its handle
@@ -11,7 +11,7 @@
  */
 
 import type { DueRun, HandlerQueue } from './due-run.ts'
-import { type Admit, type StaleEntryCounter, TenantQueues } from './tenant-turns.ts'
+import { type Admit, type StaleEntryCounter, TenantQueues } from './tenant-queues.ts'
 
 /** The queue is compacted when stale entries outnumber live entries by more than this. */
 const WITHDRAWN_MAX = 64

@@ -7,14 +7,13 @@
  * malformed message throws CorruptBytes.
  *
  * A connection that leads to clients briefly outlives its channel. It keeps their attempts, permits and timeouts until
- * the clients reconnect elsewhere (roll-call.ts).
+ * the clients reconnect elsewhere (attempt-reconciler.ts).
  */
 
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { HandleMap, RecentMap } from '../../lib/fast-maps.ts'
 import { type HandlerLimit, isHandlerLimit } from '../../model/task/limits.ts'
 import { handlerOf } from '../../model/task/policy-text.ts'
-import { ITEMS_MAX, MESSAGE } from '../../model/wire/frame.ts'
 import {
   type AttemptQuery,
   areNames,
@@ -25,7 +24,8 @@ import {
   readAttemptReport,
   writeReconciliation,
   writeResume,
-} from '../../model/wire/roll-call.ts'
+} from '../../model/wire/attempt-reconciliation.ts'
+import { ITEMS_MAX, MESSAGE } from '../../model/wire/frame.ts'
 import { STEPS_MESSAGE_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,

@@ -6,7 +6,7 @@
 import { type HandlerLimit, strictestLimit } from '../../model/task/limits.ts'
 import { handlerOf, processLabelIn } from '../../model/task/policy-text.ts'
 import type { ProcessView } from '../../model/task/views.ts'
-import type { ClientRegistration } from '../../model/wire/roll-call.ts'
+import type { ClientRegistration } from '../../model/wire/attempt-reconciliation.ts'
 import type { DueRun } from './due-run.ts'
 import type { Credit, WorkerConnection } from './worker-connection.ts'
 

@@ -11,7 +11,7 @@
 
 import type { Bound, Rate } from '../../model/task/limits.ts'
 import type { LimitKey, PermitGrant, QuotaRequest } from '../../model/wire/limits.ts'
-import { LEASE_MS } from './permit-keeper.ts'
+import { LEASE_MS } from './permit-coordinator.ts'
 import { RateWindow } from './rate-window.ts'
 
 /** How long an idle permit is kept for the next run. A longer time saves messages when runs arrive one by one. */

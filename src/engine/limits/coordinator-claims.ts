@@ -6,7 +6,7 @@
  */
 
 import type { RivalClaim } from '../../model/wire/limits.ts'
-import { LEASE_MS, MAJORITY_WINDOW_MS } from './permit-keeper.ts'
+import { LEASE_MS, MAJORITY_WINDOW_MS } from './permit-coordinator.ts'
 
 export class CoordinatorClaims {
   /** The monotonic time of the latest claim, by range and then by node. */

@@ -1,7 +1,7 @@
 /**
  * Enforces mesh-wide concurrency and rate limits. Before a run is dispatched, it takes a permit from this node's share
  * of each applicable limit (allowance.ts). The shares come from the limit's coordinator, which may be another node
- * (permit-keeper.ts). The permits are released when the run leaves its worker. Without limits, the cost is one check of
+ * (permit-coordinator.ts). The permits are released when the run leaves its worker. Without limits, the cost is one check of
  * an empty map per turn.
  *
  * The dispatcher checks the limits before it dequeues a run, so runs that wait for a permit stay in the queue.
@@ -22,7 +22,7 @@ import type {
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { Allowance, type Shortage } from './allowance.ts'
 import { CoordinatorClaims } from './coordinator-claims.ts'
-import { keyText, MAJORITY_WINDOW_MS, PermitCoordinator } from './permit-keeper.ts'
+import { keyText, MAJORITY_WINDOW_MS, PermitCoordinator } from './permit-coordinator.ts'
 
 /** The view of the mesh that limits need. */
 export interface LimitsMesh {

@@ -22,7 +22,7 @@ import type { DrainView } from '../../model/task/views.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Membership } from '../../protocols/membership/membership.ts'
 import type { ViewMember } from '../../protocols/membership/view.ts'
-import type { HistoryTransfer } from '../store/history/past-copies.ts'
+import type { HistoryTransfer } from '../store/history/history-transfer.ts'
 import type { Ranges } from './ranges/ranges.ts'
 
 /** The longest wait between two pages while a new owner fetches the history of an unreplicated range. */

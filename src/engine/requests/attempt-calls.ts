@@ -18,7 +18,7 @@ import type { LiveRecord } from '../runs/live-run.ts'
 import type { OwnedTask, Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { idOf } from './change-tasks.ts'
-import { notReplicatedYet } from './merged-answers.ts'
+import { notReplicatedYet } from './merge-responses.ts'
 
 interface AttemptCallsParts {
   readonly store: Pick<TaskStore<never>, 'identity' | 'rangeOf'>

@@ -35,7 +35,7 @@ import { stateOf } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { hasCalendars } from './calendars.ts'
 import type { Round } from './call-order.ts'
-import { isOpenRemotely, notReplicatedYet } from './merged-answers.ts'
+import { isOpenRemotely, notReplicatedYet } from './merge-responses.ts'
 import { notFound } from './queries.ts'
 
 interface BackfillParts {

@@ -13,17 +13,17 @@ import {
 } from '../../model/task/notices.ts'
 import { TaskRecord } from '../../model/task/record.ts'
 import { isStaged, type StagedItem, stagedBytes, stagedItems } from '../../model/task/staged.ts'
-import { isChunkTask } from '../../model/task/steps/pieces.ts'
+import { isChunkTask } from '../../model/task/steps/chunks.ts'
 import { START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { isWhen } from '../../model/task/when.ts'
 import type { BackupPage, BackupRead, BackupTask, Notice } from '../../model/wire/backup.ts'
 import { isHidden } from '../../model/wire/settings.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { TaskExceptions } from '../runs/exceptions.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { TaskExceptions } from '../runs/schedule-exceptions.ts'
 import { taskView } from '../runs/views.ts'
-import { decodeMarker, isMarker } from '../runs/when/marks.ts'
+import { decodeMarker, isMarker } from '../runs/when/markers.ts'
 import {
   classOf,
   copyForHistory,
@@ -31,7 +31,7 @@ import {
   encodePosition,
   historyPositionOf,
   isFailure,
-} from '../store/history/past-run.ts'
+} from '../store/history/history-format.ts'
 import type { Snapshot } from '../store/snapshots.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { HistoryQueries } from './history.ts'

@@ -19,7 +19,7 @@ import { calendarsOf, type RecurringSchedule } from '../../model/task/schedule/s
 import { checkZone } from '../../model/task/schedule/zone.ts'
 import type { SettingEntry } from '../../model/wire/settings.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { NodeCalendars, TaskExceptions } from '../runs/exceptions.ts'
+import type { NodeCalendars, TaskExceptions } from '../runs/schedule-exceptions.ts'
 import type { Settings } from './settings.ts'
 
 interface CalendarParts {

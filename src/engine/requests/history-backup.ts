@@ -1,6 +1,6 @@
 /**
  * Exports and restores the run history, in the page format that replicas exchange
- * (engine/store/history/past-copies.ts). A backup may come from a mesh with a different number of ranges, so a restore
+ * (engine/store/history/history-transfer.ts). A backup may come from a mesh with a different number of ranges, so a restore
  * recomputes each run's range.
  */
 
@@ -8,8 +8,8 @@ import { CarillonError } from '../../errors.ts'
 import { fromBase64, toBase64, tryDecode } from '../../lib/bytes.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
 import type { LiveRun } from '../runs/live-run.ts'
-import { decodeHistoryPage, type HistoryTransfer } from '../store/history/past-copies.ts'
-import { decodePosition, encodePosition } from '../store/history/past-run.ts'
+import { decodePosition, encodePosition } from '../store/history/history-format.ts'
+import { decodeHistoryPage, type HistoryTransfer } from '../store/history/history-transfer.ts'
 import { COUNTED } from '../store/history/run-counts.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { cursorText, parseHistoryCursor } from './history.ts'

@@ -20,8 +20,6 @@ import {
   mergeAttempts,
   type RunNotes,
 } from '../store/history/attempt-notes.ts'
-import { decodeHistoryPage, type HistoryTransfer } from '../store/history/past-copies.ts'
-import type { HistoryReader } from '../store/history/past-reader.ts'
 import {
   decodePosition,
   encodePosition,
@@ -29,9 +27,11 @@ import {
   historyPositionOf,
   hourOf,
   isNotesKey,
-} from '../store/history/past-run.ts'
-import type { RunHistoryStore, WrittenNotes } from '../store/history/past-runs.ts'
+} from '../store/history/history-format.ts'
+import type { HistoryReader } from '../store/history/history-reader.ts'
+import { decodeHistoryPage, type HistoryTransfer } from '../store/history/history-transfer.ts'
 import { COUNTED } from '../store/history/run-counts.ts'
+import type { RunHistoryStore, WrittenNotes } from '../store/history/run-history.ts'
 import type { TaskStore } from '../store/task-store.ts'
 
 const PAGE_MAX = 1000

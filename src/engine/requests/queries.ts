@@ -12,8 +12,8 @@ import { type CallResponses, encodeRangeSet, type TaskFilter } from '../../model
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { EventReader } from '../events/events.ts'
 import type { LogPosition } from '../runs/commit-log.ts'
-import { type TaskExceptions, withoutPastSkips } from '../runs/exceptions.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import { type TaskExceptions, withoutPastSkips } from '../runs/schedule-exceptions.ts'
 import { endedRunView, openRunView, taskView } from '../runs/views.ts'
 import type { RecordKey } from '../store/index-reader.ts'
 import type { TaskStore } from '../store/task-store.ts'
@@ -327,7 +327,7 @@ export class Queries {
 
 /**
  * Computes the real next run time of tasks with calendars or skips. Their stored `next` is only the time of the next
- * check (engine/runs/exceptions.ts).
+ * check (engine/runs/schedule-exceptions.ts).
  */
 export async function withNextRuns<T extends Pick<ListedTask, 'view' | 'times'>>(
   exceptions: TaskExceptions,

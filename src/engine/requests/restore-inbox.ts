@@ -14,7 +14,7 @@ import type { CallRequest } from '../../model/wire/calls.ts'
 import { isHidden } from '../../model/wire/settings.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord } from '../runs/live-run.ts'
-import { encodeMarker, stampOf } from '../runs/when/marks.ts'
+import { encodeMarker, stampOf } from '../runs/when/markers.ts'
 
 const MESSAGES_MAX = 1000
 const ROUND_MAX = 2 ** 30

@@ -20,7 +20,7 @@ import { runView } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { NO_ROUND, type Round, type TaskOrder } from './call-order.ts'
 import { idOf } from './change-tasks.ts'
-import { notReplicatedYet, remoteResult } from './merged-answers.ts'
+import { notReplicatedYet, remoteResult } from './merge-responses.ts'
 import type { Queries } from './queries.ts'
 
 /** Receives the response to a call. It is a session or the forwarder. */

@@ -31,7 +31,7 @@ import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Round } from './call-order.ts'
-import { notReplicatedYet } from './merged-answers.ts'
+import { notReplicatedYet } from './merge-responses.ts'
 
 type ReadRequest = CallRequest<'setting'>
 type ChangeRequest = CallRequest<'change-setting'>

@@ -17,9 +17,9 @@ import { checkZone, DAY_MS, INSTANT_MAX, localToInstant } from '../../model/task
 import type { Skipped } from '../../model/task/views.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
 import type { CallRequest } from '../../model/wire/calls.ts'
-import { isFromCompletion, lastProcessedAt } from '../runs/exceptions.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import { isFromCompletion, lastProcessedAt } from '../runs/schedule-exceptions.ts'
 import { SKIPS_MAX, setSkips, withoutSpan, withSpan } from '../runs/skips.ts'
 import type { TaskStore } from '../store/task-store.ts'
 

@@ -7,7 +7,7 @@ import type { CallResponses, KnownTask, MeshCalls } from '../../model/wire/calls
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import { idOf } from './change-tasks.ts'
 import type { HistoryQueries } from './history.ts'
-import { remoteRuns } from './merged-answers.ts'
+import { remoteRuns } from './merge-responses.ts'
 import { notFound, type Queries, type RecentLogs, RUNS_MAX } from './queries.ts'
 
 interface TaskDetailsParts {

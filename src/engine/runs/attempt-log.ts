@@ -15,7 +15,7 @@ import {
   type OpenNotes,
   type RunNotes,
 } from '../store/history/attempt-notes.ts'
-import type { RunHistoryStore } from '../store/history/past-runs.ts'
+import type { RunHistoryStore } from '../store/history/run-history.ts'
 import { oncePublished } from './commit-log.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { MissedOccurrences } from './occurrences.ts'

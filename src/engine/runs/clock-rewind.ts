@@ -16,13 +16,13 @@ import type { RecurringSchedule, Skip } from '../../model/task/schedule/schedule
 import { INSTANT_MAX } from '../../model/task/schedule/zone.ts'
 import { replaceDefinition } from '../../model/task/transitions.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
-import type { HistoryScanPage } from '../store/history/past-reader.ts'
-import { encodePosition, type HistoryRun, historyPositionOf } from '../store/history/past-run.ts'
+import { encodePosition, type HistoryRun, historyPositionOf } from '../store/history/history-format.ts'
+import type { HistoryScanPage } from '../store/history/history-reader.ts'
 import type { EngineContext } from './context.ts'
-import { isFromCompletion } from './exceptions.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord } from './live-run.ts'
 import { REWIND_MS_MIN } from './occurrences.ts'
+import { isFromCompletion } from './schedule-exceptions.ts'
 
 interface ClockRewindParts extends EngineContext {
   readonly lifecycle: Lifecycle

@@ -11,10 +11,10 @@ import { distinctGeneration } from '../../model/task/strict-precedence.ts'
 import { addManualRun, isTaskFinished, setPaused } from '../../model/task/transitions.ts'
 import { dependencyIdsOf } from '../../model/task/when.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
-import { lastProcessedAt } from './exceptions.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import { type LiveRecord, LiveRun } from './live-run.ts'
+import { lastProcessedAt } from './schedule-exceptions.ts'
 import { SKIPS_MAX, setSkips, withSpan } from './skips.ts'
 
 export interface InheritanceParts extends Pick<RunContext, 'store' | 'now' | 'hlc'> {

@@ -13,8 +13,8 @@ import type { ZoneLookup } from '../../model/task/schedule/zone.ts'
 import { isRunEnd, type RunEnd } from '../../model/task/states.ts'
 import { advanceSchedule, maxOccurrencesOf, openEarly, openRun } from '../../model/task/transitions.ts'
 import { CLOCK_SKEW_TOLERANCE_MS } from '../../ports/clock.ts'
-import type { TaskExceptions } from './exceptions.ts'
 import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
+import type { TaskExceptions } from './schedule-exceptions.ts'
 
 interface OccurrenceParts {
   /** Returns the current time in fractional epoch ms. */

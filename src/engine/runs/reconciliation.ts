@@ -20,12 +20,12 @@ import { type Conflict, overriddenNotices } from '../../model/task/overridden.ts
 import { isStrict } from '../../model/task/policy.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
-import type { Applied } from '../store/fold.ts'
+import type { Applied } from '../store/change-applier.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
 import type { EngineContext } from './context.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import { decodeMarker, encodeMarker, isMarker, runEndKey } from './when/marks.ts'
+import { decodeMarker, encodeMarker, isMarker, runEndKey } from './when/markers.ts'
 
 interface ReconciliationParts extends EngineContext {
   readonly lifecycle: Lifecycle

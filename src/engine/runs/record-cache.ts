@@ -15,7 +15,7 @@ import { isDue, OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { type LiveRecord, type LiveRun, startDeadlineOf } from './live-run.ts'
 import { OrderHorizon } from './order-horizon.ts'
-import { isMarker } from './when/marks.ts'
+import { isMarker } from './when/markers.ts'
 
 interface RecordCacheOptions {
   readonly dueLoader: DueLoaderOptions

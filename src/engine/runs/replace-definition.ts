@@ -22,9 +22,9 @@ import { carriedOccurrenceCount, maxOccurrencesOf, replaceDefinition } from '../
 import { dependencyIdsOf } from '../../model/task/when.ts'
 import { bareOutcome } from '../../model/wire/worker-protocol.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { isFromCompletion, lastProcessedAt } from './exceptions.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
+import { isFromCompletion, lastProcessedAt } from './schedule-exceptions.ts'
 
 interface ReplaceParts {
   readonly store: TaskStore<LiveRun>

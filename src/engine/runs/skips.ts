@@ -4,10 +4,10 @@ import { withSchedule } from '../../model/task/definition.ts'
 import { NEVER } from '../../model/task/record.ts'
 import type { RecurringSchedule, Skip } from '../../model/task/schedule/schedule.ts'
 import { replaceDefinition } from '../../model/task/transitions.ts'
-import { isFromCompletion } from './exceptions.ts'
 import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
 import type { RunContext } from './lifecycle/host.ts'
 import type { LiveRecord } from './live-run.ts'
+import { isFromCompletion } from './schedule-exceptions.ts'
 
 interface SkipParts extends Pick<RunContext, 'store' | 'hlc'> {
   readonly lifecycle: Pick<FeatureLifecycle, 'exceptions' | 'occurrences'>

@@ -8,7 +8,7 @@
  * - When a remote change arrives, local attempts of runs that ended elsewhere are aborted.
  * - Attempts that the previous engine detached during a graceful shutdown resume here once their nodes report them
  *   (docs/internals/failover.md, K5 to K7). Attempts on clients also resume after a crash, even if their start was
- *   never journaled (engine/dispatch/roll-call.ts).
+ *   never journaled (engine/dispatch/attempt-reconciler.ts).
  */
 
 import { isStrict } from '../../model/task/policy.ts'
@@ -16,15 +16,15 @@ import { isRunEnd } from '../../model/task/states.ts'
 import { returnUnstarted } from '../../model/task/transitions.ts'
 import { fenceText, START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import { attemptName } from '../../model/wire/worker-protocol.ts'
+import { ATTEMPT_REPORT_TIMEOUT_MS, type AttemptReconciler } from '../dispatch/attempt-reconciler.ts'
 import type { Dispatcher, RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
-import { ATTEMPT_REPORT_TIMEOUT_MS, type AttemptReconciler } from '../dispatch/roll-call.ts'
-import type { Applied } from '../store/fold.ts'
+import type { Applied } from '../store/change-applier.ts'
 import type { EngineContext } from './context.ts'
+import type { PossibleStarts } from './crash-recovery.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { continueRunning, type LiveRecord, type LiveRun } from './live-run.ts'
 import { nextAttemptAt, type RecordCache } from './record-cache.ts'
-import type { PossibleStarts } from './recovery.ts'
 import type { AttemptHandover } from './strict/attempt-handover.ts'
 
 export interface TakeoverParts extends EngineContext {

@@ -7,6 +7,7 @@ import { backfillSourceOf, runIdOf } from '../../model/task/ids.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
 import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
 import { isRunEnd, type TaskState } from '../../model/task/states.ts'
+import { bytesOfBody, isChunked } from '../../model/task/steps/chunks.ts'
 import { storedProgress } from '../../model/task/steps/continuation.ts'
 import {
   awaitedChildrenOf,
@@ -26,14 +27,13 @@ import {
   holdText,
   noteOf,
 } from '../../model/task/steps/notes.ts'
-import { bytesOfBody, isChunked } from '../../model/task/steps/pieces.ts'
 import type { Steps } from '../../model/task/steps.ts'
 import type { HoldView, RunView, StepView, TaskView } from '../../model/task/views.ts'
 import { isWhen } from '../../model/task/when.ts'
 import type { RunNotes } from '../store/history/attempt-notes.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
-import { taskStateOf } from '../store/history/ended-runs.ts'
-import type { HistoryRun } from '../store/history/past-run.ts'
+import type { HistoryRun } from '../store/history/history-format.ts'
+import { taskStateOf } from '../store/history/recent-results.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 
 export function stateOf(record: TaskRecord): TaskState {

@@ -18,7 +18,7 @@ import { isRunEnd } from '../../model/task/states.ts'
 import type { ActorCodec } from '../../model/task/versions.ts'
 import { type ChangeBatch, changesOf } from '../../protocols/replication/change-batch.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
-import type { RecentResults } from './history/ended-runs.ts'
+import type { RecentResults } from './history/recent-results.ts'
 
 /** A batch of encoded changes that has not been applied yet. */
 interface DeferredBatch extends Pick<ChangeBatch, 'actor' | 'n' | 'count' | 'bytes'> {

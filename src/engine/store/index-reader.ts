@@ -12,8 +12,9 @@ import type { Clock } from '../../ports/clock.ts'
 import type { CursorOptions, StoreCursor } from '../../ports/store.ts'
 import type { RecordHead } from '../../protocols/replication/replica-host.ts'
 import { decodeEnded, type EndedRun } from './history/ended-run.ts'
-import type { RecentResults } from './history/ended-runs.ts'
+import type { RecentResults } from './history/recent-results.ts'
 import type { NewestIds } from './index-bounds.ts'
+import type { IndexFlusher, RangeClearing } from './index-flush.ts'
 import {
   dueFrom,
   dueIdOf,
@@ -27,7 +28,6 @@ import {
 import type { Memtable } from './memtable.ts'
 import { decodeSnapshot, headOf } from './record-codec.ts'
 import type { RetryingStore } from './retrying-store.ts'
-import type { IndexFlusher, RangeClearing } from './spill.ts'
 
 /** An entry of the due-time index with its record. The entry may be stale, so the record is authoritative. */
 export interface DueEntry<R extends Run> {

@@ -11,7 +11,7 @@
  * reopened and has accepted the same bytes.
  *
  * Blobs are grouped into segments of limited size. A flush moves the live records of the oldest closed segment to the
- * index, and deletes the segment (spill.ts).
+ * index, and deletes the segment (index-flush.ts).
  */
 
 import { CarillonError, invariant, storeFailed } from '../../errors.ts'

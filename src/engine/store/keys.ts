@@ -18,7 +18,7 @@
  * - `e/<range>/<id>/<instant>`: a task's finished runs, except the last.
  * - `r/<range>/<id>/<instant>`: the last run and the details of a finished task.
  * - `x/<seq>`: a corrupt journal blob that a repair skipped.
- * - `h...`: the run history (history/past-run.ts).
+ * - `h...`: the run history (history/history-format.ts).
  * - `n/...`: the credentials of a node whose store is a database (adapters/network/credentials.ts).
  * - `g/...`: Raft state (protocols/consensus/group-disk.ts).
  * - `v/...`: membership state (protocols/membership/persistence.ts).

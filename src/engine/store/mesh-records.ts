@@ -32,19 +32,19 @@ import type {
 } from '../../protocols/replication/replica-host.ts'
 import { encodeState } from '../../protocols/replication/state-codec.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
+import { type Applied, ChangeApplier, ENDED_RUNS_MAX, recordRequests } from './change-applier.ts'
 import { DeferredChanges, type DeferredTask, FinishedRuns, idsOf } from './deferred-changes.ts'
 import { Drafts, type DraftsHost } from './drafts.ts'
-import { type Applied, ChangeApplier, ENDED_RUNS_MAX, recordRequests } from './fold.ts'
-import type { RecentResults, RecentResultsOptions } from './history/ended-runs.ts'
+import type { RecentResults, RecentResultsOptions } from './history/recent-results.ts'
+import type { RangeClearing } from './index-flush.ts'
 import type { IndexReader } from './index-reader.ts'
 import type { Journal } from './journal.ts'
 import { ENTRY } from './journal-blob.ts'
+import type { MeshChanges } from './local-changes.ts'
 import type { Memtable, UnflushedRecords } from './memtable.ts'
 import { decodeExtras, type MeshRequestLog, recordCopiedRequests } from './mesh-request-log.ts'
 import type { Identity } from './meta.ts'
-import type { MeshChanges } from './own-changes.ts'
 import { canonical, decodeCopy, encodeCopy, headOf } from './record-codec.ts'
-import type { RangeClearing } from './spill.ts'
 
 interface MeshRecordsOptions {
   readonly requestWindowMs: number

@@ -62,7 +62,7 @@ export interface Identity {
   readonly registrations: readonly StoredRegistration[]
 }
 
-/** The persisted registration of a client that runs handlers (engine/dispatch/roll-call.ts). */
+/** The persisted registration of a client that runs handlers (engine/dispatch/attempt-reconciler.ts). */
 export interface StoredRegistration {
   readonly worker: string
   readonly handlers: readonly string[]

@@ -16,15 +16,15 @@ import { START_ID_BYTES } from '../../model/task/versions.ts'
 import { changesOf } from '../../protocols/replication/change-batch.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import { decodeState } from '../../protocols/replication/state-codec.ts'
-import { type ChangeApplier, recordRequests } from './fold.ts'
+import { type ChangeApplier, recordRequests } from './change-applier.ts'
+import { clearRange } from './index-flush.ts'
 import { REPLAYED_SEGMENT } from './journal.ts'
 import { type Blob, type BlobEntry, ENTRY } from './journal-blob.ts'
 import { type CopiedRequests, decodeExtras, recordCopiedRequests } from './mesh-request-log.ts'
 import type { RangeStates } from './range-states.ts'
 import { decodeCopy } from './record-codec.ts'
 import { type AttributedBlob, BaseRecordLoader, type BlobReader, type ReplayInput } from './replay.ts'
-import { restoreResults } from './replay-alone.ts'
-import { clearRange } from './spill.ts'
+import { restoreResults } from './replay-standalone.ts'
 
 type ReplayStep<R extends Run> = { readonly range: number } & (
   | {

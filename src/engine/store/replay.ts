@@ -8,7 +8,7 @@
  * Missing blobs also fail the startup if every commit was synced to a local disk. If a database server or a power
  * failure may have lost them, startup continues and reports the affected period.
  *
- * replay-alone.ts and replay-mesh.ts apply the entries. A local change may lack its record only if the task finished
+ * replay-standalone.ts and replay-mesh.ts apply the entries. A local change may lack its record only if the task finished
  * later. Then either the index covers the change, or the end follows in the journal. Otherwise data is missing, and
  * startup fails (traces 11 and 23).
  */
@@ -18,7 +18,7 @@ import { CorruptBytes, tryDecode } from '../../lib/bytes.ts'
 import type { Lack } from '../../model/task/lost-changes.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { Store } from '../../ports/store.ts'
-import type { RecentResults } from './history/ended-runs.ts'
+import type { RecentResults } from './history/recent-results.ts'
 import { NewestIds } from './index-bounds.ts'
 import { type Blob, openBlob } from './journal-blob.ts'
 import { corruptBlobKey, journalKey, keysWithPrefix, META_KEY, numberOf, taskKey } from './keys.ts'

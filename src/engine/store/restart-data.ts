@@ -7,7 +7,7 @@ import type { Run } from '../../model/task/record.ts'
 import type { Actors } from '../../model/task/versions.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
-import { ChangeApplier } from './fold.ts'
+import { ChangeApplier } from './change-applier.ts'
 import { type JournalSegment, REPLAYED_SEGMENT } from './journal.ts'
 import { INDEX_VECTOR_KEY, keysWithPrefix, numberOf, REQUESTS_KEY } from './keys.ts'
 import type { UnflushedRecords } from './memtable.ts'
@@ -24,8 +24,8 @@ import {
   stateOps,
 } from './range-states.ts'
 import { type ReplayInput, type ReplayResult, replay } from './replay.ts'
-import { StandaloneBlobReader } from './replay-alone.ts'
 import { MeshBlobReader } from './replay-mesh.ts'
+import { StandaloneBlobReader } from './replay-standalone.ts'
 import type { RequestLog } from './request-log.ts'
 
 export interface RestartData {

@@ -11,12 +11,12 @@ import { ByteWriter, tryDecode } from '../../lib/bytes.ts'
 import { hasEnded } from '../../model/task/merge.ts'
 import type { Run, TaskRecord } from '../../model/task/record.ts'
 import type { KeyRange, StoreOp } from '../../ports/store.ts'
+import type { IndexFlusher, RangeClearing } from './index-flush.ts'
 import { readEntries } from './index-reader.ts'
 import { keysOfRange, keysWithPrefix, rangeOfKey, taskIdOf, taskKey } from './keys.ts'
 import type { Memtable } from './memtable.ts'
 import { decodeSnapshot, encodeSnapshot } from './record-codec.ts'
 import type { RetryingStore } from './retrying-store.ts'
-import type { IndexFlusher, RangeClearing } from './spill.ts'
 
 interface SnapshotParts<R extends Run> {
   readonly index: RetryingStore

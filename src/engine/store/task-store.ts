@@ -2,7 +2,7 @@
  * The task store combines the records in memory, the journal and the index.
  *
  * Most tasks are short-lived and never reach the index. A task that outlives its journal segment is flushed to the
- * index (spill.ts). Its record is then evicted from memory unless it has a timer, is running or is pinned.
+ * index (index-flush.ts). Its record is then evicted from memory unless it has a timer, is running or is pinned.
  *
  * To change a record, modify it and then call `created` or `updated`, which journal the change. `afterSync` reports
  * when the change is durable. This file handles local writes, startup and shutdown. Reads are in index-reader.ts, and
@@ -28,28 +28,28 @@ import type { Store, StoreCursor, StoreOp } from '../../ports/store.ts'
 import type { RangeState } from '../../protocols/replication/replica-host.ts'
 import type { Subject } from './drafts.ts'
 import type { EndedRun } from './history/ended-run.ts'
-import type { RecentResultsOptions } from './history/ended-runs.ts'
-import { RecentResults } from './history/ended-runs.ts'
+import { HistoryReader } from './history/history-reader.ts'
+import { HistoryTransfer } from './history/history-transfer.ts'
 import type { RunHistoryOptions } from './history/options.ts'
-import { HistoryTransfer } from './history/past-copies.ts'
-import { HistoryReader } from './history/past-reader.ts'
-import { RunHistoryStore } from './history/past-runs.ts'
+import type { RecentResultsOptions } from './history/recent-results.ts'
+import { RecentResults } from './history/recent-results.ts'
+import { RunHistoryStore } from './history/run-history.ts'
 import { NewestIds, NextDue } from './index-bounds.ts'
+import { IndexFlusher, RangeClearing } from './index-flush.ts'
 import { type DueEntry, IndexReader, type RecordKey } from './index-reader.ts'
 import type { JournalOptions } from './journal.ts'
 import { type AfterSync, Journal, REPLAYED_SEGMENT } from './journal.ts'
+import { type ChangeSink, type LocalChanges, MeshChanges, StandaloneChanges } from './local-changes.ts'
 import { Memtable, UnflushedRecords } from './memtable.ts'
 import type { MeshRecordsHost } from './mesh-records.ts'
 import { MeshRecords } from './mesh-records.ts'
 import { MeshRequestLog } from './mesh-request-log.ts'
 import { actorOps, type Identity, markCleanShutdown, startIdentity } from './meta.ts'
-import { type ChangeSink, type LocalChanges, MeshChanges, StandaloneChanges } from './own-changes.ts'
 import { hasGap } from './replay.ts'
 import { RequestLog, type Requests } from './request-log.ts'
 import { MeshRestartData, type RestartData, StandaloneRestartData } from './restart-data.ts'
 import { CallerReads, RetryingStore, type SharedStore } from './retrying-store.ts'
 import { Snapshots } from './snapshots.ts'
-import { IndexFlusher, RangeClearing } from './spill.ts'
 
 export interface TaskStoreOptions {
   readonly ranges: number

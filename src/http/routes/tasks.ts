@@ -11,7 +11,7 @@ import { BACKFILL_SCHEMA, invalid } from '../../model/task/options/schema.ts'
 import type { OccurrenceSpec } from '../../model/task/schedule/recurrence.ts'
 import { TASK_STATES } from '../../model/task/states.ts'
 import { IDS_MAX, IMPORT_ROLE, TASKS_MAX } from '../contract.ts'
-import { errorBody } from '../error-answers.ts'
+import { errorBody } from '../error-responses.ts'
 import { RETRY_CHANGE } from '../failures.ts'
 import { type BulkOperation, collectRejections, route } from '../route.ts'
 import {

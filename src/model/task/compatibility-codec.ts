@@ -9,7 +9,7 @@ import { calendarsOf, type Schedule } from './schedule/schedule.ts'
 export const RESERVED_NAME_SUFFIX = '/needs-a-newer-carillon'
 
 // --- Extended schedules use calendars, skips, an RRULE or Quartz day syntax. They are stored inside a placeholder interval, under a
-// reserved handler name. The wrapper also marks the record's `next` as a time to check, not an occurrence (engine/runs/exceptions.ts).
+// reserved handler name. The wrapper also marks the record's `next` as a time to check, not an occurrence (engine/runs/schedule-exceptions.ts).
 
 const WRAPPER_PREFIX = '{"kind":"every","from":"completion","everyMs":1,"anchor":0,"is":'
 /** Matches L-3, LW and 15W. */

@@ -19,7 +19,7 @@ import {
 } from './notices.ts'
 import { isStrict } from './policy.ts'
 import type { Run, TaskRecord } from './record.ts'
-import { isChunked } from './steps/pieces.ts'
+import { isChunked } from './steps/chunks.ts'
 
 /** The revision of a loser whose definition is unknown. Its record borrows the winner's definition. */
 export const PARTIAL_REV = 0

@@ -12,6 +12,7 @@
  */
 
 import type { ByteReader, ByteWriter } from '../../lib/bytes.ts'
+import { bytesOfBody, isChunked } from './steps/chunks.ts'
 import {
   awaitedChildrenOf,
   compareEntries,
@@ -28,7 +29,6 @@ import {
 } from './steps/entries.ts'
 import { groupOfChild, nameOfKey } from './steps/keys.ts'
 import { CALL_NOTE_PREFIX, NOTE, noteEntry, noteOf } from './steps/notes.ts'
-import { bytesOfBody, isChunked } from './steps/pieces.ts'
 import { consumedNote, hasReceipt, RETAINED_BYTES_MAX, Receipts, receiptOf } from './steps/receipts.ts'
 
 const NEVER = Number.POSITIVE_INFINITY

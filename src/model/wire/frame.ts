@@ -32,7 +32,7 @@ export const MESSAGE = {
   steps: 9,
   /** Names the worker of a forwarded attempt, if the run requested it: varuint attempt handle, utf8 name. */
   carrier: 10,
-  /** The response to `rollCall`: the query's fields, then utf8 JSON of the client's attempts (roll-call.ts). */
+  /** The response to `rollCall`: the query's fields, then utf8 JSON of the client's attempts (attempt-reconciliation.ts). */
   kept: 11,
   // engine -> client
   /**

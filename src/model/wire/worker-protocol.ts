@@ -13,8 +13,8 @@ import { DEFINITION_BYTES_MAX } from '../task/definition.ts'
 import { PAYLOAD_BYTES_MAX } from '../task/json-value.ts'
 import type { HandlerLimit } from '../task/limits.ts'
 import { STEPS_RECORD_BYTES_MAX } from '../task/steps/entries.ts'
+import type { ClientRegistration } from './attempt-reconciliation.ts'
 import { MESSAGE, type WireError } from './frame.ts'
-import type { ClientRegistration } from './roll-call.ts'
 
 export interface Hello {
   /** The worker's ID, which changes at every restart. */

@@ -9,8 +9,8 @@
 
 import { CorruptBytes } from '../../lib/bytes.ts'
 import type { Random } from '../../ports/random.ts'
+import type { Bootstrapper } from './bootstrapper.ts'
 import { sample } from './detector.ts'
-import type { Bootstrapper } from './founder.ts'
 import type { Handshake } from './handshake.ts'
 import type { Members } from './members.ts'
 import {

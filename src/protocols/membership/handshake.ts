@@ -15,8 +15,8 @@
  *   be unavailable forever.
  */
 
-import type { Bootstrapper } from './founder.ts'
-import type { BootstrapDecision } from './founding.ts'
+import type { BootstrapDecision } from './bootstrap-paxos.ts'
+import type { Bootstrapper } from './bootstrapper.ts'
 import type { Members } from './members.ts'
 import type {
   Envelope,

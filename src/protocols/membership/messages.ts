@@ -27,7 +27,7 @@ import {
   type ValueOf,
   varuint,
 } from '../../lib/layout.ts'
-import type { Ballot, BootstrapDecision } from './founding.ts'
+import type { Ballot, BootstrapDecision } from './bootstrap-paxos.ts'
 import { ADDRESSES_MAX, addresses, counter, GOSSIP_UPDATE, record, startId, store } from './member-codec.ts'
 
 export const FRAME_BYTES_MAX = 64 * 1024

@@ -28,7 +28,7 @@ import {
   type ValueOf,
 } from '../../lib/layout.ts'
 import { type ActorCodec, type Dot, START_ID_BYTES } from '../../model/task/versions.ts'
-import { FormerReplicaSets } from './former-lists.ts'
+import { FormerReplicaSets } from './former-replica-sets.ts'
 import { VersionVector } from './version-vector.ts'
 
 export interface ActorNames {
@@ -90,7 +90,7 @@ function readVector(reader: ByteReader, names: ActorNames): VersionVector {
 }
 
 /**
- * Interns decoded member lists. Every `tail` message repeats the same few lists, and former-lists.ts caches their keys
+ * Interns decoded member lists. Every `tail` message repeats the same few lists, and former-replica-sets.ts caches their keys
  * by array identity.
  */
 const INTERNED_LISTS = new Map<string, readonly string[]>()

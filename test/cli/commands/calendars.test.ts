@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { SYSTEM_NODES } from '../../../src/cli/machine.ts'
-import { ApiFixture } from '../../http/bed.ts'
+import { ApiFixture } from '../../http/api-fixture.ts'
 import { FILES } from '../../model/task/schedule/calendars/files.ts'
 import { carillon } from '../fake-node.ts'
 

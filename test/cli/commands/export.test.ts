@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { SYSTEM_NODES } from '../../../src/cli/machine.ts'
 import { runProgram } from '../../../src/cli/program.ts'
-import { ApiFixture } from '../../http/bed.ts'
+import { ApiFixture } from '../../http/api-fixture.ts'
 import { FakeNode, worldOf } from '../fake-node.ts'
 
 let here: ApiFixture

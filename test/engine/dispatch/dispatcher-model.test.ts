@@ -6,7 +6,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { AbortReason, OutcomeKind } from '../../../src/model/wire/worker-protocol.ts'
-import { DispatcherFixture, type FakeWorker, TestRun } from './test-bed.ts'
+import { DispatcherFixture, type FakeWorker, TestRun } from './fixture.ts'
 
 const NAMES = ['a', 'b', 'c'] as const
 const WORKERS_MAX = 4

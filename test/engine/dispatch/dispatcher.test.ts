@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../src/lib/bytes.ts'
 import { MESSAGE } from '../../../src/model/wire/frame.ts'
-import { DispatcherFixture, type FakeWorker, type HostCall, type TestRun } from './test-bed.ts'
+import { DispatcherFixture, type FakeWorker, type HostCall, type TestRun } from './fixture.ts'
 
 const ends = (calls: readonly HostCall[]) => calls.map(([what, run]) => `${what} ${run}`)
 

@@ -7,8 +7,8 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { forwardedWindow } from '../../../src/engine/dispatch/forwarded-runs.ts'
 import { OUTCOMES, type OutcomeKind } from '../../../src/model/wire/worker-protocol.ts'
+import { type FakeWorker, TestRun } from './fixture.ts'
 import { ForwardingWorld } from './forwarding-world.ts'
-import { type FakeWorker, TestRun } from './test-bed.ts'
 
 const NAMES = ['a', 'b'] as const
 

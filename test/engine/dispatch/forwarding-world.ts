@@ -22,7 +22,7 @@ import {
   readOutcome,
   readRun,
 } from '../../../src/model/wire/worker-protocol.ts'
-import { DispatcherFixture, type FakeWorker, type TestRun } from './test-bed.ts'
+import { DispatcherFixture, type FakeWorker, type TestRun } from './fixture.ts'
 
 export class ForwardingWorld {
   readonly owner: DispatcherFixture

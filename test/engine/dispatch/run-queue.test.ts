@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { LOW_PRIORITY_INTERVAL, RunQueue } from '../../../src/engine/dispatch/run-queue.ts'
-import { TestRun } from './test-bed.ts'
+import { TestRun } from './fixture.ts'
 
 function queued(queue: RunQueue<TestRun>, handle: number, priority = 0, isForwarded = false): TestRun {
   const run = new TestRun(`r${handle}`, queue.name, { priority, isForwarded })

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { Limits, type LimitsMesh } from '../../../src/engine/limits/limits.ts'
 import { RateWindow } from '../../../src/engine/limits/rate-window.ts'
-import { ManualClock } from '../dispatch/test-bed.ts'
+import { ManualClock } from '../dispatch/fixture.ts'
 
 /** Creates a node that flushes automatically. `start` asks to admit one run of `work`. */
 function nodeWith(mesh?: LimitsMesh) {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { PermitCoordinator } from '../../../src/engine/limits/permit-keeper.ts'
+import { PermitCoordinator } from '../../../src/engine/limits/permit-coordinator.ts'
 import { PermitPool } from '../../../src/engine/limits/permit-pool.ts'
 import type { QuotaRequest } from '../../../src/model/wire/limits.ts'
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { Limits } from '../../../src/engine/limits/limits.ts'
-import { ManualClock } from '../dispatch/test-bed.ts'
+import { ManualClock } from '../dispatch/fixture.ts'
 
 /** Nodes a and b both own the limit's range. They reach the bridge node, but not each other. */
 function bridgedMesh(limit) {

@@ -5,10 +5,10 @@
 
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { Limits, type LimitsMesh, type Permit } from '../../../src/engine/limits/limits.ts'
-import { LEASE_MS } from '../../../src/engine/limits/permit-keeper.ts'
+import { LEASE_MS } from '../../../src/engine/limits/permit-coordinator.ts'
 import type { HandlerLimit } from '../../../src/model/task/limits.ts'
 import type { PermitsRequest } from '../../../src/model/wire/limits.ts'
-import { ManualClock } from '../dispatch/test-bed.ts'
+import { ManualClock } from '../dispatch/fixture.ts'
 
 const RANGES = 4
 /** The time until other nodes detect a failure and take over its ranges. */

@@ -7,7 +7,7 @@ import { type AlertOptions, alertOf } from '../../../src/engine/alerts/options.t
 import { CarillonError } from '../../../src/errors.ts'
 import type { Alert, AlertMessage } from '../../../src/model/task/alert.ts'
 import type { Store } from '../../../src/ports/store.ts'
-import { type FixtureNode, MeshFixture } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture
 const sent: Array<AlertMessage & { readonly by: number }> = []

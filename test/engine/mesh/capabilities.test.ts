@@ -3,7 +3,7 @@
 import { afterEach, expect, test } from 'vitest'
 import type { LocalNode } from '../../../src/api/local-node.ts'
 import { CarillonError } from '../../../src/errors.ts'
-import { type FixtureNode, MeshFixture } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 const UPGRADE_STEP = expect.stringContaining('Upgrade every node to 0.3.0 first, or stop all nodes')
 

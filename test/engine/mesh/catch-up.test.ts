@@ -1,7 +1,7 @@
 /** The readiness probe of a node that has restarted. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type FixtureNode, MeshFixture, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
 
 let bed: MeshFixture
 

@@ -1,8 +1,8 @@
 /** Two generations of a parent share their children, so the surviving generation asks for the children's results. */
 
 import { expect, test } from 'vitest'
-import { BEGAN_AT, MeshFixture } from './bed.ts'
-import { idsOf } from './strict-bed.ts'
+import { BEGAN_AT, MeshFixture } from './fixture.ts'
+import { idsOf } from './strict-fixture.ts'
 
 const IDS = idsOf('batch', 8)
 

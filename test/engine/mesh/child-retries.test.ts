@@ -1,7 +1,7 @@
 /** A parent retries a failed child while the owner of one of them has not yet seen the latest change. */
 
 import { expect, test } from 'vitest'
-import { EXACTLY_ONCE, StrictFixture } from './strict-bed.ts'
+import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
 
 const ONE_ATTEMPT = { retry: { max: 1 } } as const
 

@@ -3,8 +3,8 @@
 import { describe, expect, test } from 'vitest'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import type { StrictRanges } from '../../../src/protocols/consensus/strict-ranges.ts'
-import { BEGAN_AT, type FixtureNode, RANGES } from './bed.ts'
-import { AT_MOST_ONCE, EXACTLY_ONCE, type FixtureHandlers, idsOf, StrictFixture } from './strict-bed.ts'
+import { BEGAN_AT, type FixtureNode, RANGES } from './fixture.ts'
+import { AT_MOST_ONCE, EXACTLY_ONCE, type FixtureHandlers, idsOf, StrictFixture } from './strict-fixture.ts'
 
 const TASK = { id: 't', name: 'work', ...EXACTLY_ONCE } as const
 const NEIGHBOR = idsOf('n', 200).find(id => rangeOf(id, RANGES) === rangeOf('t', RANGES)) as string

@@ -2,7 +2,7 @@
 
 import { expect, onTestFinished, test } from 'vitest'
 import type { Node } from '../../../src/api/types.ts'
-import { BEGAN_AT, type FixtureNode, MeshFixture } from './bed.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture } from './fixture.ts'
 
 type Call = (node: Node, id: string) => Promise<unknown>
 

@@ -1,7 +1,7 @@
 /** Both sides of a partition create the same child tasks, but only one side starts them. */
 
 import { afterEach, expect, test } from 'vitest'
-import { MeshFixture } from './bed.ts'
+import { MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture
 

@@ -1,7 +1,7 @@
 /** An attempt continues on one node after another node has recorded a different state of its run. */
 
 import { expect, test } from 'vitest'
-import { MeshFixture } from './bed.ts'
+import { MeshFixture } from './fixture.ts'
 
 test('replicas converge while an attempt runs that the other side of a partition took for lost', async () => {
   const bed = new MeshFixture(3)

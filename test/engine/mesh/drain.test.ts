@@ -1,7 +1,7 @@
 /** A draining node hands its data to the other members before it leaves the mesh. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type FixtureNode, MeshFixture } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture | undefined
 

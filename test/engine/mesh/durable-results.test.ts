@@ -1,7 +1,7 @@
 /** `result()` reports the end of an at-least-once run only once a write quorum has stored that end. */
 
 import { expect, test } from 'vitest'
-import { MeshFixture } from './bed.ts'
+import { MeshFixture } from './fixture.ts'
 
 test.each([
   ['an id', { id: 'a' }],

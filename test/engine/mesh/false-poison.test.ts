@@ -1,7 +1,7 @@
 /** Process exits that a handler cannot have caused do not fail its run as poison. */
 
 import { describe, expect, test } from 'vitest'
-import { BEGAN_AT, type FixtureNode, MeshFixture } from './bed.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture } from './fixture.ts'
 
 test.each([0.2, 0.4])(
   'a run completes when its second owner crashes %f ms into committing the start',

@@ -2,9 +2,9 @@
 
 import { afterEach, expect, test } from 'vitest'
 import { meshSettings } from '../../../src/api/mesh-options.ts'
-import { type HealthReport, isSafeToForget } from '../../../src/engine/mesh/forgetting.ts'
+import { type HealthReport, isSafeToForget } from '../../../src/engine/mesh/auto-forget.ts'
 import type { MemberView } from '../../../src/protocols/membership/view.ts'
-import { type FixtureNode, MeshFixture, type MeshFixtureOptions } from './bed.ts'
+import { type FixtureNode, MeshFixture, type MeshFixtureOptions } from './fixture.ts'
 
 const AFTER_MS = 60_000
 /** Long enough to declare a member gone, let `forgetAfter` expire and run the next check. */

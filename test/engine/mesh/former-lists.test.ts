@@ -1,7 +1,7 @@
 /** Tests how the owner of a range retires its former replica lists. */
 
 import { expect, test } from 'vitest'
-import { type FixtureNode, MeshFixture, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
 
 // The owner must notify all replicas when it retires a list. Otherwise they retain finished records for a day. It must
 // also not delete an old list in the same step, or the replicas would send that list back in an endless loop.

@@ -6,8 +6,8 @@ import type { Task } from '../../../src/api/types.ts'
 import { ByteWriter } from '../../../src/lib/bytes.ts'
 import { MESSAGE } from '../../../src/model/wire/frame.ts'
 import type { WorkerChannelEvents } from '../../../src/ports/worker-channel.ts'
-import { listed } from '../../node/bed.ts'
-import { BEGAN_AT, type FixtureNode, MeshFixture } from './bed.ts'
+import { listed } from '../../node/fixture.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture
 

@@ -2,7 +2,7 @@
 
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { Freeze } from '../../../src/engine/requests/freeze.ts'
-import { type FixtureNode, MeshFixture } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 test.each(['that member', 'a thaw'])(
   'new members with an unknown freeze state start no runs and report why (resolved by %s)',

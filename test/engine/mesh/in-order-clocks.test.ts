@@ -1,8 +1,8 @@
 /** Setting the clock back neither reorders nor stalls `inOrder` tasks. */
 
 import { describe, expect, test } from 'vitest'
-import { NodeFixture, SHORT_SEGMENTS } from '../../node/bed.ts'
-import { MeshFixture } from './bed.ts'
+import { NodeFixture, SHORT_SEGMENTS } from '../../node/fixture.ts'
+import { MeshFixture } from './fixture.ts'
 
 const TASK = { name: 'sync', tenant: 'acme', inOrder: true } as const
 const ALL = Array.from({ length: 16 }, (_, i) => i)

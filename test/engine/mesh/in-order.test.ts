@@ -3,7 +3,7 @@
 import { afterEach, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
 import { findIdInSlot, hashSlotOfSequence } from '../../../src/model/task/ids.ts'
-import { type FixtureNode, MeshFixture } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture
 afterEach(() => bed?.stop())

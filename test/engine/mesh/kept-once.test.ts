@@ -5,8 +5,8 @@
 
 import { afterEach, expect, test } from 'vitest'
 import { scheduleDrain } from '../../../src/adapters/failover/failover-engine.ts'
-import { listed } from '../../node/bed.ts'
-import { type FixtureNode, MeshFixture, RANGES } from './bed.ts'
+import { listed } from '../../node/fixture.ts'
+import { type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
 
 let bed: MeshFixture
 

@@ -4,7 +4,7 @@ import { afterEach, expect, test } from 'vitest'
 import type { Node } from '../../../src/api/types.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import type { ReplicaRecords } from '../../../src/protocols/replication/replica-host.ts'
-import { type FixtureNode, MeshFixture, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
 
 let bed: MeshFixture
 

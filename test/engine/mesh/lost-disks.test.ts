@@ -1,7 +1,7 @@
 /** Nodes lose their disks one at a time and rejoin as new members. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type FixtureNode, MeshFixture } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture | undefined
 

@@ -1,7 +1,7 @@
 /** Occurrences missed during a failover report the correct reason. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type FixtureNode, MeshFixture } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture
 

@@ -3,7 +3,7 @@
 import { afterEach, expect, test } from 'vitest'
 import { instanceName } from '../../../src/adapters/system/process-identity.ts'
 import { nodeNamer } from '../../../src/lib/text.ts'
-import { type FixtureNode, MeshFixture } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture | undefined
 

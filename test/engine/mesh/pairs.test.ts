@@ -1,7 +1,7 @@
 /** Tests two-node meshes. Acknowledged writes reach both nodes while both are up, and one node can continue alone. */
 
 import { afterEach, expect, test } from 'vitest'
-import { type FixtureNode, MeshFixture, type MeshFixtureOptions } from './bed.ts'
+import { type FixtureNode, MeshFixture, type MeshFixtureOptions } from './fixture.ts'
 
 let bed: MeshFixture | undefined
 

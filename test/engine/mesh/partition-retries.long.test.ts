@@ -3,7 +3,7 @@
 import { afterEach, describe, expect, test } from 'vitest'
 import type { Node } from '../../../src/api/types.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
-import { BEGAN_AT, type FixtureNode, MeshFixture, type MeshFixtureOptions, RANGES } from './bed.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture, type MeshFixtureOptions, RANGES } from './fixture.ts'
 
 let bed: MeshFixture
 

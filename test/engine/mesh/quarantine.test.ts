@@ -3,8 +3,8 @@
 import { expect, test } from 'vitest'
 import { findUnconvergedRanges } from '../../../sim/mesh/checkers/convergence.ts'
 import type { Inspection } from '../../../sim/mesh/tasks/task-history.ts'
-import { PossibleStarts } from '../../../src/engine/runs/recovery.ts'
-import { BEGAN_AT, type FixtureNode, MeshFixture, RANGES } from './bed.ts'
+import { PossibleStarts } from '../../../src/engine/runs/crash-recovery.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
 
 /**
  * Bootstraps the mesh and schedules those of `length` IDs that node 0 owns. That node loses power one second before

@@ -1,7 +1,7 @@
 /** A saga is cancelled at its new owner while its attempt still runs at the former owner. */
 
 import { describe, expect, test } from 'vitest'
-import { idsOf, StrictFixture } from './strict-bed.ts'
+import { idsOf, StrictFixture } from './strict-fixture.ts'
 
 const IDS = idsOf('trip', 12)
 const STEP_MS = 30_000

@@ -1,7 +1,7 @@
 /** A node replicates its last outcomes before it shuts down. */
 
 import { expect, test } from 'vitest'
-import { BEGAN_AT, MeshFixture } from './bed.ts'
+import { BEGAN_AT, MeshFixture } from './fixture.ts'
 
 // A handler returns during the grace period. If the node exited before replicating the outcome, another node would
 // repeat the run. With the first seed, the new owner was not among the replicas that had the outcome.

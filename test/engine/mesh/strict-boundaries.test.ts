@@ -1,13 +1,13 @@
 /** The places where strict changes meet records that are written without a commit. */
 
 import { expect, test, vi } from 'vitest'
-import { ResultChunks } from '../../../src/engine/runs/steps/pieces.ts'
+import { ResultChunks } from '../../../src/engine/runs/steps/result-chunks.ts'
 import { ByteWriter } from '../../../src/lib/bytes.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { CALLER_BYTES, writeDefinition } from '../../../src/model/task/definition.ts'
 import { policyText } from '../../../src/model/task/policy.ts'
-import { RANGES } from './bed.ts'
-import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-bed.ts'
+import { RANGES } from './fixture.ts'
+import { EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
 
 const TASK = { id: 't', name: 'work', ...EXACTLY_ONCE } as const
 /** Larger than one part of a report, and than a step result that stays in its record. */

@@ -3,7 +3,7 @@
 import { expect, test, vi } from 'vitest'
 import { Intents } from '../../../src/engine/mesh/ranges/intents.ts'
 import { StrictRanges } from '../../../src/protocols/consensus/strict-ranges.ts'
-import { EXACTLY_ONCE, StrictFixture } from './strict-bed.ts'
+import { EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
 
 async function running() {
   const bed = await StrictFixture.start({ work: (_, node) => node.sleep(1000) })

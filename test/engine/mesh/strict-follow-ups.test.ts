@@ -4,7 +4,7 @@ import { expect, test, vi } from 'vitest'
 import { ScheduleCalls } from '../../../src/engine/requests/schedule.ts'
 import { MeshRequestLog } from '../../../src/engine/store/mesh-request-log.ts'
 import { TaskStore } from '../../../src/engine/store/task-store.ts'
-import { AT_MOST_ONCE, EXACTLY_ONCE, StrictFixture } from './strict-bed.ts'
+import { AT_MOST_ONCE, EXACTLY_ONCE, StrictFixture } from './strict-fixture.ts'
 
 /** This many follow-ups reach both the run's own range and other ranges. */
 const NUMBERS = Array.from({ length: 60 }, (_, i) => i)

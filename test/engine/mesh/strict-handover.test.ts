@@ -2,8 +2,8 @@
 
 import { describe, expect, test } from 'vitest'
 import { rangeOf } from '../../../src/lib/hash.ts'
-import { RANGES } from './bed.ts'
-import { AT_MOST_ONCE, EXACTLY_ONCE, idsOf, StrictFixture } from './strict-bed.ts'
+import { RANGES } from './fixture.ts'
+import { AT_MOST_ONCE, EXACTLY_ONCE, idsOf, StrictFixture } from './strict-fixture.ts'
 
 const IDS = idsOf('order', 12)
 const EFFECTS = ['charge', 'pack', 'label', 'invoice', 'thank']

@@ -2,8 +2,8 @@
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { Node } from '../../../src/api/types.ts'
-import { type FixtureNode, MeshFixture } from './bed.ts'
-import { EXACTLY_ONCE, idsOf } from './strict-bed.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
+import { EXACTLY_ONCE, idsOf } from './strict-fixture.ts'
 
 let bed: MeshFixture
 

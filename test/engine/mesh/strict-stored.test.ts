@@ -12,7 +12,7 @@
 import { readFileSync } from 'node:fs'
 import { gunzipSync } from 'node:zlib'
 import { expect, onTestFinished, test } from 'vitest'
-import { StrictFixture } from './strict-bed.ts'
+import { StrictFixture } from './strict-fixture.ts'
 
 const bytesOf = (text: string) => new Uint8Array(Buffer.from(text, 'base64'))
 

@@ -2,7 +2,7 @@
 
 import { afterEach, expect, test } from 'vitest'
 import type { Run } from '../../../src/api/handlers/run.ts'
-import { type FixtureNode, MeshFixture } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture
 

@@ -2,7 +2,7 @@
 
 import { afterEach, expect, test } from 'vitest'
 import { type LinkFault, SILENCE_MS } from '../../../sim/network/link.ts'
-import { type FixtureNode, MeshFixture } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 let bed: MeshFixture
 

@@ -5,7 +5,7 @@ import type { Node } from '../../../src/api/types.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import type { Dot } from '../../../src/model/task/versions.ts'
 import type { RangeReplica } from '../../../src/protocols/replication/range/range-replica.ts'
-import { type FixtureNode, MeshFixture, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
 
 const RANGE = rangeOf('t', RANGES)
 

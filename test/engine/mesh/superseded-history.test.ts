@@ -1,7 +1,7 @@
 /** Two owners have created the same task. The runs of the losing generation belong to the run history on every replica. */
 
 import { expect, onTestFinished, test } from 'vitest'
-import { type FixtureNode, MeshFixture } from './bed.ts'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
 
 test.each(['active', 'cancelled'])(
   'every node lists the runs of a generation that loses to one that is %s',

@@ -3,7 +3,7 @@
 import { afterEach, describe, expect, test } from 'vitest'
 import type { RangeInspection } from '../../../src/engine/mesh/ranges/ranges.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
-import { BEGAN_AT, type FixtureNode, MeshFixture, RANGES } from './bed.ts'
+import { BEGAN_AT, type FixtureNode, MeshFixture, RANGES } from './fixture.ts'
 
 let bed: MeshFixture
 

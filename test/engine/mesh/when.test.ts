@@ -3,7 +3,7 @@
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
 import { ScheduleCalls } from '../../../src/engine/requests/schedule.ts'
-import { type FixtureNode, MeshFixture, type MeshFixtureOptions, RANGES } from './bed.ts'
+import { type FixtureNode, MeshFixture, type MeshFixtureOptions, RANGES } from './fixture.ts'
 
 let bed: MeshFixture
 

@@ -1,7 +1,7 @@
 /** Tests how an owner merges the responses of other nodes about a task that it does not know. */
 
 import { expect, test } from 'vitest'
-import { isOpenRemotely, remoteResult, remoteRuns } from '../../../src/engine/requests/merged-answers.ts'
+import { isOpenRemotely, remoteResult, remoteRuns } from '../../../src/engine/requests/merge-responses.ts'
 import type { RunView, TaskView } from '../../../src/model/task/views.ts'
 import type { KnownTask } from '../../../src/model/wire/calls.ts'
 

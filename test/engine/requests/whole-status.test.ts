@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { mergedStatus } from '../../../src/engine/requests/merged-answers.ts'
+import { mergedStatus } from '../../../src/engine/requests/merge-responses.ts'
 import type { StatusView } from '../../../src/model/task/views.ts'
 
 function status(

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { continueRunning, LiveRun } from '../../../src/engine/runs/live-run.ts'
 import { TaskRecord } from '../../../src/model/task/record.ts'
 import { returnUnstarted } from '../../../src/model/task/transitions.ts'
-import { definition } from '../store/test-bed.ts'
+import { definition } from '../store/fixture.ts'
 
 test('the attempt count does not become negative when two nodes return the same attempt', () => {
   const run = new LiveRun(new TaskRecord<LiveRun>('task', 0, 1, true, definition('task')), 0, false)

@@ -2,10 +2,10 @@
 
 import { describe, expect, test } from 'vitest'
 import { NEVER, Run, TaskRecord } from '../../../src/model/task/record.ts'
+import { StoreChecker } from './checker.ts'
 import { atEveryWrite } from './crash-points.ts'
-import { StoreChecker } from './judge.ts'
+import { CALLER, definition, OPTIONS } from './fixture.ts'
 import { carryOut, IDS, SCRIPTS } from './scripts.ts'
-import { CALLER, definition, OPTIONS } from './test-bed.ts'
 
 describe('a store that crashes at any write', () => {
   for (const [name, turns] of Object.entries(SCRIPTS)) {

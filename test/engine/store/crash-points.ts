@@ -3,7 +3,7 @@
 import { SimulatedNode } from '../../../sim/node.ts'
 import type { CrashOptions } from '../../../sim/simulated-store.ts'
 import type { TaskStoreOptions } from '../../../src/engine/store/task-store.ts'
-import { Crashed, StoreFixture } from './test-bed.ts'
+import { Crashed, StoreFixture } from './fixture.ts'
 
 interface Way {
   readonly name: string

@@ -27,8 +27,8 @@ import { readChange, writeCreated, writeUpdate } from '../../../src/model/task/c
 import { Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { RUN_STATES } from '../../../src/model/task/states.ts'
 import { LOCAL_ACTOR_CODEC, SOME_FIRST, type Version } from '../../../src/model/task/versions.ts'
-import { shown } from './judge.ts'
-import { CALLER, definition } from './test-bed.ts'
+import { shown } from './checker.ts'
+import { CALLER, definition } from './fixture.ts'
 
 const make = (_: TaskRecord, instant: number, manual: boolean): Run => new Run(instant, manual)
 const instant = fc.integer({ min: 1, max: 4e12 })

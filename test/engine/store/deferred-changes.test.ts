@@ -6,9 +6,9 @@ import { ByteReader } from '../../../src/lib/bytes.ts'
 import { readChangeHeader } from '../../../src/model/task/change.ts'
 import { BatchWriter, type OpenBatch } from '../../../src/protocols/replication/change-batch.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
+import { CALLER, StoreFixture } from './fixture.ts'
 import { save } from './mesh-states.ts'
-import { TaskDriver, type Verb } from './rooms.ts'
-import { CALLER, StoreFixture } from './test-bed.ts'
+import { TaskDriver, type Verb } from './task-driver.ts'
 
 const MESH = { ranges: 1, replicated: true, requestWindowMs: 1e14 }
 

@@ -2,9 +2,9 @@
 
 import { describe, expect, test } from 'vitest'
 import type { CarillonError } from '../../../src/errors.ts'
-import { StoreChecker } from './judge.ts'
+import { StoreChecker } from './checker.ts'
+import { Crashed, StoreFixture } from './fixture.ts'
 import { carryOut, IDS, SCRIPTS } from './scripts.ts'
-import { Crashed, StoreFixture } from './test-bed.ts'
 
 /** Counts the writes of a script that match `counts`. */
 async function writesOf(script: string, counts: (sync: boolean) => boolean): Promise<number> {

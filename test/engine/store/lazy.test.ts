@@ -2,7 +2,7 @@
 
 import { beforeEach, expect, test } from 'vitest'
 import type { Journal } from '../../../src/engine/store/journal.ts'
-import { OPTIONS, StoreFixture } from './test-bed.ts'
+import { OPTIONS, StoreFixture } from './fixture.ts'
 
 const { lazyMs } = OPTIONS.journal
 

@@ -4,9 +4,9 @@
 
 import { describe, expect, test } from 'vitest'
 import { atEveryWrite } from './crash-points.ts'
+import { OPTIONS } from './fixture.ts'
 import { MeshWorld, RANGES } from './mesh-model.ts'
-import type { Verb } from './rooms.ts'
-import { OPTIONS } from './test-bed.ts'
+import type { Verb } from './task-driver.ts'
 
 const OPTIONS_HERE = { ranges: RANGES, replicated: true, endedKeepMs: 1e9, requestWindowMs: 1e14 }
 

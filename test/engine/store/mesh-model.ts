@@ -17,9 +17,9 @@ import { NEVER, Run, type TaskRecord } from '../../../src/model/task/record.ts'
 import { Actors, type Dot } from '../../../src/model/task/versions.ts'
 import { BatchWriter, type OpenBatch } from '../../../src/protocols/replication/change-batch.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
+import { CALLER, StoreFixture } from './fixture.ts'
 import { save, shownState, stateOf } from './mesh-states.ts'
-import { TaskDriver, type Verb } from './rooms.ts'
-import { CALLER, StoreFixture } from './test-bed.ts'
+import { TaskDriver, type Verb } from './task-driver.ts'
 
 export const RANGES = 2
 export const IDS = ['a', 'b', 'c', 'd', 'e']

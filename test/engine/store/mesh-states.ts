@@ -1,9 +1,9 @@
 /** Range state helpers for tests of replicated stores. */
 
-import { FormerReplicaSets } from '../../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../../src/protocols/replication/former-replica-sets.ts'
 import type { RangeState } from '../../../src/protocols/replication/replica-host.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
-import type { StoreFixture } from './test-bed.ts'
+import type { StoreFixture } from './fixture.ts'
 
 export const STORES = ['0', '1', '2'].map(digit => digit.repeat(32))
 

@@ -6,9 +6,9 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { SimulatedNode } from '../../../sim/node.ts'
+import { OPTIONS, StoreFixture } from './fixture.ts'
 import { IDS, MeshWorld, noCounts, RANGES } from './mesh-model.ts'
-import { VERBS } from './rooms.ts'
-import { OPTIONS, StoreFixture } from './test-bed.ts'
+import { VERBS } from './task-driver.ts'
 
 const id = fc.constantFrom(...IDS)
 const range = fc.nat(RANGES - 1)

@@ -6,9 +6,9 @@ import type { TaskStoreOptions } from '../../../src/engine/store/task-store.ts'
 import { ByteWriter } from '../../../src/lib/bytes.ts'
 import { type Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
+import { CALLER, definition, OPTIONS, StoreFixture } from './fixture.ts'
 import { save, stateOf } from './mesh-states.ts'
-import { TaskDriver } from './rooms.ts'
-import { CALLER, definition, OPTIONS, StoreFixture } from './test-bed.ts'
+import { TaskDriver } from './task-driver.ts'
 
 const MESH: Partial<TaskStoreOptions> = { ranges: 2, replicated: true, requestWindowMs: 1e14 }
 

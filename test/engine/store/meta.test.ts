@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { SHUTDOWN_MARKER_KEY } from '../../../src/engine/store/keys.ts'
-import { StoreFixture } from './test-bed.ts'
+import { StoreFixture } from './fixture.ts'
 
 test('startup distinguishes a clean close from a crash', async () => {
   const bed = new StoreFixture()

@@ -1,7 +1,7 @@
 /** Short store workloads for tests that inject a fault at every write. */
 
-import type { StoreChecker } from './judge.ts'
-import type { StoreFixture } from './test-bed.ts'
+import type { StoreChecker } from './checker.ts'
+import type { StoreFixture } from './fixture.ts'
 
 /** The ids that the scripts use. */
 export const IDS = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']

@@ -3,9 +3,9 @@
 import { expect, test } from 'vitest'
 import { utf8Of } from '../../../src/lib/bytes.ts'
 import { NEVER } from '../../../src/model/task/record.ts'
-import { StoreChecker } from './judge.ts'
+import { StoreChecker } from './checker.ts'
+import { StoreFixture } from './fixture.ts'
 import { save } from './mesh-states.ts'
-import { StoreFixture } from './test-bed.ts'
 
 test.each([false, true])('a snapshot does not change while it is read (replicated: %s)', async replicated => {
   const bed = new StoreFixture({ replicated })

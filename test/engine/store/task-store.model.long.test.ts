@@ -7,8 +7,8 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { SimulatedNode } from '../../../sim/node.ts'
 import type { TaskRecord } from '../../../src/model/task/record.ts'
-import { StoreChecker } from './judge.ts'
-import { StoreFixture } from './test-bed.ts'
+import { StoreChecker } from './checker.ts'
+import { StoreFixture } from './fixture.ts'
 
 const IDS = ['a', 'b', 'c', 'd', 'e', 'f']
 

@@ -6,7 +6,7 @@
 import { beforeAll, describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { MemoryStore } from '../../../src/adapters/stores/memory-store.ts'
-import { RecentResults } from '../../../src/engine/store/history/ended-runs.ts'
+import { RecentResults } from '../../../src/engine/store/history/recent-results.ts'
 import {
   type Actor,
   beginBlob,
@@ -21,14 +21,14 @@ import { Memtable } from '../../../src/engine/store/memtable.ts'
 import { type Identity, startIdentity } from '../../../src/engine/store/meta.ts'
 import { decodeSnapshot, encodeSnapshot } from '../../../src/engine/store/record-codec.ts'
 import { type ReplayResult, replay } from '../../../src/engine/store/replay.ts'
-import { StandaloneBlobReader } from '../../../src/engine/store/replay-alone.ts'
+import { StandaloneBlobReader } from '../../../src/engine/store/replay-standalone.ts'
 import { RequestLog } from '../../../src/engine/store/request-log.ts'
 import { ByteWriter, CorruptBytes } from '../../../src/lib/bytes.ts'
 import { writeCreated, writeUpdate } from '../../../src/model/task/change.ts'
 import { Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { LOCAL_ACTOR_CODEC } from '../../../src/model/task/versions.ts'
-import { shown } from './judge.ts'
-import { definition, OPTIONS } from './test-bed.ts'
+import { shown } from './checker.ts'
+import { definition, OPTIONS } from './fixture.ts'
 
 type Outcome = ReplayResult & { readonly records: ReadonlyMap<string, TaskRecord> }
 type Change = (out: ByteWriter) => void

@@ -6,9 +6,9 @@ import { MeshRequestLog } from '../../../src/engine/store/mesh-request-log.ts'
 import { RequestLog } from '../../../src/engine/store/request-log.ts'
 import { isCarillonError } from '../../../src/errors.ts'
 import type { Run, TaskRecord } from '../../../src/model/task/record.ts'
-import { StoreChecker } from './judge.ts'
+import { StoreChecker } from './checker.ts'
+import { CALLER, Crashed, OPTIONS, StoreFixture } from './fixture.ts'
 import { carryOut, IDS } from './scripts.ts'
-import { CALLER, Crashed, OPTIONS, StoreFixture } from './test-bed.ts'
 
 describe('store regression scenarios', () => {
   let bed: StoreFixture

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import type { EndResponse, FetchedRun, RevokedLease, RunEnd } from '../../../src/api/contracts/workers.ts'
 import type { RunView } from '../../../src/model/task/views.ts'
 import { eventually } from '../../support/loopback-nodes.ts'
-import { type Answer, ApiFixture } from '../bed.ts'
+import { type Answer, ApiFixture } from '../api-fixture.ts'
 
 let bed: ApiFixture
 

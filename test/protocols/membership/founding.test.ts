@@ -12,7 +12,7 @@ import {
   BootstrapPaxos,
   type BootstrapState,
   compareBallots,
-} from '../../../src/protocols/membership/founding.ts'
+} from '../../../src/protocols/membership/bootstrap-paxos.ts'
 import { bootstrapQuorum } from '../../../src/protocols/membership/timings.ts'
 import { recordOf, storeId } from '../../support/membership.ts'
 

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { CorruptBytes } from '../../../src/lib/bytes.ts'
-import type { BootstrapDecision } from '../../../src/protocols/membership/founding.ts'
+import type { BootstrapDecision } from '../../../src/protocols/membership/bootstrap-paxos.ts'
 import {
   ADDRESSES_MAX,
   encodeGossipUpdate,

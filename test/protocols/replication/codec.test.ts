@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
 import { Actors } from '../../../src/model/task/versions.ts'
 import { BatchWriter, batchOf } from '../../../src/protocols/replication/change-batch.ts'
-import { FormerReplicaSets } from '../../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../../src/protocols/replication/former-replica-sets.ts'
 import { FrameReader, FrameWriter } from '../../../src/protocols/replication/frames.ts'
 import {
   BUCKETS,

@@ -7,7 +7,7 @@ import { expect, test } from 'vitest'
 import { batchOf, type ChangeBatch, changesOf } from '../../../src/protocols/replication/change-batch.ts'
 import type { Append, ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
 import type { RangeReplica } from '../../../src/protocols/replication/range/range-replica.ts'
-import { ReplicationFixture } from './bed.ts'
+import { ReplicationFixture } from './fixture.ts'
 
 function replicaOf(bed: ReplicationFixture, store: string): RangeReplica {
   const replica = bed.site(store).process?.replication.replica(0)

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import type { ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
 import { nextStaggeredTime } from '../../../src/protocols/replication/range/digests.ts'
 import { TickSchedule } from '../../../src/protocols/replication/tick-schedule.ts'
-import { ReplicationFixture } from './bed.ts'
+import { ReplicationFixture } from './fixture.ts'
 
 /** Counts the messages sent from now on, by type. */
 function count(bed: ReplicationFixture): Map<ReplicationMessage['type'], number> {

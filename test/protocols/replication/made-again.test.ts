@@ -3,7 +3,7 @@
 import { expect, test } from 'vitest'
 import type { Process } from '../../../sim/replication/process.ts'
 import type { ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
-import { ReplicationFixture } from './bed.ts'
+import { ReplicationFixture } from './fixture.ts'
 
 // Trace 75 (rule 9). A creates and completes a task, then crashes before replicating it. The caller retries at B, where
 // the task fails permanently. The new owner C copies A's finished record and drops it. C then copies B's record, which

@@ -3,7 +3,7 @@
 import { describe, expect, test } from 'vitest'
 import type { Dot } from '../../../src/model/task/versions.ts'
 import { ackViewOf, countReplicas } from '../../../src/protocols/replication/acknowledgements.ts'
-import { ReplicationFixture } from './bed.ts'
+import { ReplicationFixture } from './fixture.ts'
 
 describe('in-memory replicas', () => {
   test("count toward the 'any' acknowledgement level, but not 'majority'", () => {

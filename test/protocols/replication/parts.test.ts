@@ -9,7 +9,7 @@ import {
   defaultAckLevel,
 } from '../../../src/protocols/replication/acknowledgements.ts'
 import { batchOf } from '../../../src/protocols/replication/change-batch.ts'
-import { FormerReplicaSets } from '../../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../../src/protocols/replication/former-replica-sets.ts'
 import { ChangeLog } from '../../../src/protocols/replication/range/change-log.ts'
 import {
   hasAllAcknowledged,

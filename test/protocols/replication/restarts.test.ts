@@ -5,11 +5,11 @@
 
 import { expect, test } from 'vitest'
 import type { Process } from '../../../sim/replication/process.ts'
-import { FormerReplicaSets } from '../../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../../src/protocols/replication/former-replica-sets.ts'
 import type { ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
 import type { RangeReplica } from '../../../src/protocols/replication/range/range-replica.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
-import { ReplicationFixture } from './bed.ts'
+import { ReplicationFixture } from './fixture.ts'
 
 function processOf(bed: ReplicationFixture, store: string): Process {
   const { process } = bed.site(store)

@@ -6,11 +6,11 @@
 import { describe, expect, test } from 'vitest'
 import { check } from '../../../sim/replication/checkers.ts'
 import { Disk, statesOf } from '../../../sim/replication/disk.ts'
-import { FormerReplicaSets } from '../../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../../src/protocols/replication/former-replica-sets.ts'
 import type { ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
 import { responsesNeeded } from '../../../src/protocols/replication/range/quorum-round.ts'
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
-import { ReplicationFixture } from './bed.ts'
+import { ReplicationFixture } from './fixture.ts'
 
 /** Returns the three replicas in ownership order. */
 function stores(bed: ReplicationFixture): [string, string, string] {

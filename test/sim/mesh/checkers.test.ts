@@ -2,11 +2,11 @@
 
 import { describe, expect, test } from 'vitest'
 import { boots } from '../../../sim/mesh/checkers/boots.ts'
+import { singleBootstrap } from '../../../sim/mesh/checkers/bootstrap.ts'
 import type { MeshChecker } from '../../../sim/mesh/checkers/checker.ts'
 import { falseAlarm } from '../../../sim/mesh/checkers/false-alarm.ts'
-import { singleBootstrap } from '../../../sim/mesh/checkers/founding.ts'
+import { noLeakedTimers } from '../../../sim/mesh/checkers/leaked-timers.ts'
 import { oneView } from '../../../sim/mesh/checkers/one-view.ts'
-import { noLeakedTimers } from '../../../sim/mesh/checkers/quiet.ts'
 import { viewIds } from '../../../sim/mesh/checkers/view-ids.ts'
 import { type Alarm, MeshHistory, type StoreStart } from '../../../sim/mesh/history.ts'
 import { type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'

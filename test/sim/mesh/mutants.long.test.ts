@@ -6,7 +6,7 @@
 import { describe, expect, test } from 'vitest'
 import { MESH_MIXES } from '../../../sim/mesh/mixes.ts'
 import { MESH_MUTANTS } from '../../../sim/mesh/mutants.ts'
-import { findMeshMutant } from '../../../sim/mesh/old-bugs.ts'
+import { findMeshMutant } from '../../../sim/mesh/regression-mutants.ts'
 import { runMesh, runPlan } from '../../../sim/mesh/run.ts'
 import { planOf } from '../../../sim/mesh/scenario.ts'
 import { hunt, type Runner } from '../../../sim/mutants/index.ts'

@@ -3,7 +3,7 @@ import { offsetOf } from '../../../sim/checkers/calendar.ts'
 import { meshFault } from '../../../sim/mesh/faults/index.ts'
 import { ANY_MIX, drawMix, MESH_MIXES, TASK_MIXES } from '../../../sim/mesh/mixes.ts'
 import { GONE_AFTER_MS, type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
-import { DST_TRANSITIONS } from '../../../sim/mesh/tasks/calendar-draws.ts'
+import { DST_TRANSITIONS } from '../../../sim/mesh/tasks/dst-schedules.ts'
 
 const MIXES = Object.keys(MESH_MIXES)
 const SEEDS = Array.from({ length: 60 }, (_, seed) => seed)

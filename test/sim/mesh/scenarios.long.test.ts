@@ -6,7 +6,7 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { findMeshMutant, REGRESSION_MUTANTS } from '../../../sim/mesh/old-bugs.ts'
+import { findMeshMutant, REGRESSION_MUTANTS } from '../../../sim/mesh/regression-mutants.ts'
 import { type MeshResult, runPlan } from '../../../sim/mesh/run.ts'
 import { formatScenario, planOf, readScenario, type Scenario } from '../../../sim/mesh/scenario.ts'
 import { checkerNameOf, type ShrinkPorts, shrink } from '../../../sim/mesh/shrink.ts'

@@ -9,7 +9,6 @@
 
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
 import { Deque } from '../../../lib/deque.ts'
-import { ITEMS_MAX, JSON_BYTES_MAX, MESSAGE } from '../../../model/wire/frame.ts'
 import {
   type AttemptReportEntry,
   type ClientAttemptState,
@@ -17,7 +16,8 @@ import {
   readAttemptQuery,
   readResume,
   writeReconciliation,
-} from '../../../model/wire/roll-call.ts'
+} from '../../../model/wire/attempt-reconciliation.ts'
+import { ITEMS_MAX, JSON_BYTES_MAX, MESSAGE } from '../../../model/wire/frame.ts'
 import { extractStepUpdate, isCleanUpIn, STEPS_MESSAGE_MAX } from '../../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
@@ -33,7 +33,7 @@ import {
 } from '../../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { AttemptReports, cloneOutcome } from '../../dispatch/attempt-reports.ts'
-import { DETACHED_RETENTION_MS } from '../../dispatch/left-runs.ts'
+import { DETACHED_RETENTION_MS } from '../../dispatch/detached-runs.ts'
 
 /**
  * Limits on the retained outcomes. Higher limits use more memory, but fewer runs of a busy client repeat when a node

@@ -27,8 +27,8 @@ import type { WorkerChannel } from '../../../ports/worker-channel.ts'
 import { PeerChannels } from '../peers/channels.ts'
 import { type GatewayResponse, GatewaySession } from './gateway-session.ts'
 import { Gateways, type GatewaysOptions } from './gateways.ts'
+import { PendingRequests } from './pending-requests.ts'
 import { type ClientAttempt, ProxiedRuns } from './proxied-runs.ts'
-import { PendingRequests } from './unanswered.ts'
 import { type AppMessage, AppOutbox, readAppMessage } from './user-channel.ts'
 
 export interface ClientOptions extends GatewaysOptions {

@@ -14,7 +14,7 @@ import {
 } from '../../../model/wire/frame.ts'
 import type { Hello } from '../../../model/wire/worker-protocol.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
-import type { PendingRequest } from './unanswered.ts'
+import type { PendingRequest } from './pending-requests.ts'
 
 /** Buffers messages for the application thread and sends them as one frame per turn. */
 export class AppOutbox {

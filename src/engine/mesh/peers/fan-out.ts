@@ -20,7 +20,7 @@ import { parseJson } from '../../../model/wire/frame.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { isNotedRun } from '../../requests/history.ts'
-import { isKnownTask, isStatus } from '../../requests/merged-answers.ts'
+import { isKnownTask, isStatus } from '../../requests/merge-responses.ts'
 import { callWithTimeout, type PeerLink } from './links.ts'
 import type { RetryBackoffOptions } from './owner-lookup.ts'
 

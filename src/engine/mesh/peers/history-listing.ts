@@ -11,7 +11,7 @@ import type { CopiedRuns, RunFilter } from '../../../model/wire/history.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import { cursorText, newestFirst, parseHistoryCursor, sortKeyOfRun } from '../../requests/history.ts'
 import type { HistoryBackup } from '../../requests/history-backup.ts'
-import { decodeHistoryPage } from '../../store/history/past-copies.ts'
+import { decodeHistoryPage } from '../../store/history/history-transfer.ts'
 import type { RangeFanOut, RangesQuery } from './fan-out.ts'
 
 type Page = CallResponses['history']

@@ -13,8 +13,8 @@ import { parseJson } from '../../../model/wire/frame.ts'
 import type { CopiedRuns, EncodedNotes } from '../../../model/wire/history.ts'
 import type { Clock, Timer } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
-import type { HistoryTransfer } from '../../store/history/past-copies.ts'
-import type { RunHistoryStore, UnflushedRangeRun, WrittenNotes } from '../../store/history/past-runs.ts'
+import type { HistoryTransfer } from '../../store/history/history-transfer.ts'
+import type { RunHistoryStore, UnflushedRangeRun, WrittenNotes } from '../../store/history/run-history.ts'
 import { callWithTimeout, type PeerLink } from './links.ts'
 
 interface HistorySyncParts {

@@ -5,7 +5,7 @@ import type { Definition } from '../../../model/task/definition.ts'
 import { PRECISION_MS } from '../../../model/task/policy.ts'
 import { formatExactDuration } from '../../../model/task/schedule/duration.ts'
 import type { AttemptView, Reason } from '../../../model/task/views.ts'
-import type { HistoryRun } from '../../store/history/past-run.ts'
+import type { HistoryRun } from '../../store/history/history-format.ts'
 import { createFinding, type Facts, type Finding, whereText } from './finding.ts'
 
 /** `returned` is the first attempt that a shutdown interrupted, if any. */

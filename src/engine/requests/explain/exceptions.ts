@@ -5,7 +5,7 @@ import { missingCalendar } from '../../../model/task/schedule/calendars/names.ts
 import { recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
 import type { Reason, Verdict } from '../../../model/task/views.ts'
-import { lastProcessedAt } from '../../runs/exceptions.ts'
+import { lastProcessedAt } from '../../runs/schedule-exceptions.ts'
 import type { Facts } from './finding.ts'
 
 /** The maximum number of occurrences searched for the original time of a moved occurrence. */

@@ -3,9 +3,9 @@
 import { iso, type NodeNamer } from '../../../lib/text.ts'
 import type { Definition } from '../../../model/task/definition.ts'
 import type { Reason, Verdict } from '../../../model/task/views.ts'
-import type { TaskExceptions } from '../../runs/exceptions.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
-import type { HistoryRun } from '../../store/history/past-run.ts'
+import type { TaskExceptions } from '../../runs/schedule-exceptions.ts'
+import type { HistoryRun } from '../../store/history/history-format.ts'
 
 /** The data about a task that is needed to explain its occurrence at time `at`. */
 export interface Facts {

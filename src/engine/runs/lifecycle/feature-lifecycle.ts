@@ -1,9 +1,9 @@
 /** The lifecycle as features see it. They cannot import the class, because the class creates them. */
 
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
-import type { TaskExceptions } from '../exceptions.ts'
 import type { LiveRun } from '../live-run.ts'
 import type { Occurrences } from '../occurrences.ts'
+import type { TaskExceptions } from '../schedule-exceptions.ts'
 import type { Attempts } from './attempts.ts'
 import type { Cancellation } from './cancellation.ts'
 import type { LifecycleCore } from './core.ts'

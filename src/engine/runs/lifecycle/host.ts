@@ -6,9 +6,9 @@ import type { CallRequest, CallResponses } from '../../../model/wire/calls.ts'
 import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
 import type { Limits } from '../../limits/limits.ts'
 import type { EngineContext } from '../context.ts'
-import type { NodeCalendars } from '../exceptions.ts'
 import type { OrderedTasks } from '../in-order.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
+import type { NodeCalendars } from '../schedule-exceptions.ts'
 import type { AttemptEvent } from '../strict/report.ts'
 
 export interface RunContext extends EngineContext {
@@ -56,7 +56,7 @@ interface OtherNodesRuns {
   mayHaveBegun(run: LiveRun): boolean
 }
 
-/** Quarantines runs that may have crashed their process (recovery.ts). */
+/** Quarantines runs that may have crashed their process (crash-recovery.ts). */
 interface CrashRecovery {
   /** Decides whether the run needs quarantine. False if the run must not start. */
   prepare(run: LiveRun): boolean

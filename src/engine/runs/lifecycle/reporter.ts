@@ -5,7 +5,7 @@
 
 import { NEVER } from '../../../model/task/record.ts'
 import { isRunEnd } from '../../../model/task/states.ts'
-import { isChunkTask } from '../../../model/task/steps/pieces.ts'
+import { isChunkTask } from '../../../model/task/steps/chunks.ts'
 import { expiryOf, isTaskFinished } from '../../../model/task/transitions.ts'
 import { isHidden } from '../../../model/wire/settings.ts'
 import type { Published } from '../../store/mesh-records.ts'

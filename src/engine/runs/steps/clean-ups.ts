@@ -30,7 +30,7 @@ import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import { type LiveRecord, LiveRun } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
-import type { ResultChunks } from './pieces.ts'
+import type { ResultChunks } from './result-chunks.ts'
 
 /** Tracks a cancelled run until its attempt has ended. */
 interface Cancelled {

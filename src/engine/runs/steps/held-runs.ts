@@ -1,5 +1,5 @@
 /**
- * Tracks held runs, which are blocked because their stored steps do not match the handler (api/steps/holds.ts). The
+ * Tracks held runs, which are blocked because their stored steps do not match the handler (api/steps/replay-guard.ts). The
  * list feeds the log, the status and alerts, and lets this node wake the runs when a handler changes. The list is not
  * persisted, because every held run is rechecked and registered again within two minutes.
  */

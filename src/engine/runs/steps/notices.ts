@@ -22,13 +22,13 @@ import { isStrict } from '../../../model/task/policy.ts'
 import type { Run } from '../../../model/task/record.ts'
 import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
 import { isTaskFinished } from '../../../model/task/transitions.ts'
-import { ENDED_RUNS_MAX } from '../../store/fold.ts'
+import { ENDED_RUNS_MAX } from '../../store/change-applier.ts'
 import { type InheritanceParts, inherit, reopen } from '../inheritance.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
 import { type Children, lacksFailure } from './children.ts'
-import type { ResultChunks } from './pieces.ts'
+import type { ResultChunks } from './result-chunks.ts'
 
 interface NoticesParts extends InheritanceParts, RunContext {
   readonly children: Children

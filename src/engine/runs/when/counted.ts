@@ -7,7 +7,7 @@
  */
 
 import { hash32 } from '../../../lib/hash.ts'
-import type { CountedCompletion, Marker, StoredMarker } from './marks.ts'
+import type { CountedCompletion, Marker, StoredMarker } from './markers.ts'
 
 /** Completions remembered per awaited task. Each adds about 27 bytes to the `counted` mark. */
 const RECENT_MAX = 16

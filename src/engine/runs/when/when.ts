@@ -1,6 +1,6 @@
 /**
  * Runs a task when the tasks that it depends on have completed (model/task/when.ts). Each awaited task has a
- * subscription marker (marks.ts), and sends a marker back for each completion. When the dependent task has one from
+ * subscription marker (markers.ts), and sends a marker back for each completion. When the dependent task has one from
  * every awaited task, it consumes them and opens a run.
  *
  * Invariants:
@@ -40,7 +40,7 @@ import {
   runEndKey,
   type StoredMarker,
   stampOf,
-} from './marks.ts'
+} from './markers.ts'
 
 /** How long a marker waits for the marker that it supersedes, or for its task. */
 const UNMATCHED_RETENTION_MS = 86_400_000

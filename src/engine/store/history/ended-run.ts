@@ -1,5 +1,5 @@
 /**
- * A finished run that is stored separately from its task, under e/ or r/ in the index (ended-runs.ts). A task's last
+ * A finished run that is stored separately from its task, under e/ or r/ in the index (recent-results.ts). A task's last
  * run includes the task's details, so the task can be shown after its record is deleted.
  *
  * Layout: u8 format, u32 crc32 of what follows, ascii task id, ascii handler, f64 life, u8 flags, varuint 1, the run,

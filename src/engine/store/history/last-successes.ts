@@ -1,7 +1,7 @@
 /**
  * Stores when each recurring task last succeeded, and the durations of its recent successes. An entry lasts as long as
  * its task, regardless of history retention. Each replica derives the entries from the changes that it applies, and
- * flushes them with the run history (past-runs.ts).
+ * flushes them with the run history (run-history.ts).
  *
  * The key is `h l <range> <id>`, and the value is a `Success` as JSON. For a store from an older version, the entries
  * are built once from the run history.

@@ -1,5 +1,5 @@
 /**
- * The retention limits of the run history (past-runs.ts). They have their own file because the application thread
+ * The retention limits of the run history (run-history.ts). They have their own file because the application thread
  * imports them too.
  */
 

@@ -12,9 +12,6 @@ import type { Clock } from '../../../ports/clock.ts'
 import type { StoreOp } from '../../../ports/store.ts'
 import { taskKey } from '../keys.ts'
 import type { RetryingStore } from '../retrying-store.ts'
-import type { LastSuccesses } from './last-successes.ts'
-import type { RunHistoryOptions } from './options.ts'
-import type { OwnershipHistory } from './past-owners.ts'
 import {
   classOf,
   decodeHistoryRun,
@@ -33,7 +30,10 @@ import {
   positionOfTaskKey,
   retentionMsOf,
   type UnflushedRun,
-} from './past-run.ts'
+} from './history-format.ts'
+import type { LastSuccesses } from './last-successes.ts'
+import type { RunHistoryOptions } from './options.ts'
+import type { OwnershipHistory } from './ownership-history.ts'
 import type { RunCounts } from './run-counts.ts'
 
 const HOUR_MS = 3_600_000

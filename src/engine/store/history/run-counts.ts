@@ -9,7 +9,7 @@ import { RecentMap } from '../../../lib/fast-maps.ts'
 import type { RunEnd } from '../../../model/task/states.ts'
 import type { KeyRange, StoreOp } from '../../../ports/store.ts'
 import type { SharedStore } from '../retrying-store.ts'
-import { countsBetween, countsKey, decodeCountsKey, hourOf } from './past-run.ts'
+import { countsBetween, countsKey, decodeCountsKey, hourOf } from './history-format.ts'
 
 /** This order is part of the storage format. Add new states at the end. */
 export const COUNTED: readonly RunEnd[] = ['completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown']

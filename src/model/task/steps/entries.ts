@@ -69,7 +69,7 @@ export interface StepEntry {
   readonly tries: number
   /** True if the step must be compensated when the run fails permanently. */
   readonly undo: boolean
-  /** The result, the error or the awaited condition as JSON, or a reference to chunks that hold it (pieces.ts). */
+  /** The result, the error or the awaited condition as JSON, or a reference to chunks that hold it (chunks.ts). */
   readonly body: Uint8Array
 }
 

@@ -3,7 +3,7 @@
 import { tryDecode } from '../../../lib/bytes.ts'
 import type { Dot } from '../../../model/task/versions.ts'
 import { batchOf, type ChangeBatch, changesOf, lastSequenceOf } from '../change-batch.ts'
-import type { FormerReplicaSets } from '../former-lists.ts'
+import type { FormerReplicaSets } from '../former-replica-sets.ts'
 import type { Append, Digest, Tail } from '../messages.ts'
 import type { InboxHandler, Received } from './inbox.ts'
 import type { Replica, ReplicaParts } from './replica.ts'

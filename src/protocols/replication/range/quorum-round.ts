@@ -4,7 +4,7 @@
  * delete a range. A range has at most one round at a time.
  */
 
-import type { FormerReplicaSet } from '../former-lists.ts'
+import type { FormerReplicaSet } from '../former-replica-sets.ts'
 import type { ReplicationView } from '../replica-host.ts'
 import type { VersionVector } from '../version-vector.ts'
 

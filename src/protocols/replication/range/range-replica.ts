@@ -19,7 +19,7 @@
 import { invariant } from '../../../errors.ts'
 import type { Dot } from '../../../model/task/versions.ts'
 import { type AckLevel, type Acknowledged, Acknowledgements, ackViewOf } from '../acknowledgements.ts'
-import { FormerReplicaSets, LivePeers, sameMembers } from '../former-lists.ts'
+import { FormerReplicaSets, LivePeers, sameMembers } from '../former-replica-sets.ts'
 import type { ReplicationMessage } from '../messages.ts'
 import type { RangeState } from '../replica-host.ts'
 import { VersionVector } from '../version-vector.ts'

@@ -5,7 +5,7 @@
 
 import type { Dot } from '../../../model/task/versions.ts'
 import type { BatchWriter, ChangeBatch } from '../change-batch.ts'
-import type { FormerReplicaSets } from '../former-lists.ts'
+import type { FormerReplicaSets } from '../former-replica-sets.ts'
 import type { BucketHashes, CopyChunk, Digest, Tail } from '../messages.ts'
 import type { ReplicationOptions } from '../options.ts'
 import type { ReplicaHost, ReplicationView } from '../replica-host.ts'

@@ -1,7 +1,7 @@
 /** Tests a client that connects before the mesh is ready. */
 
 import { expect, test } from 'vitest'
-import { ClientFixture } from '../../../support/client-bed.ts'
+import { ClientFixture } from '../../../support/client-fixture.ts'
 
 test('client calls wait for the mesh to be ready, and an aborted call reports what was missing', async () => {
   const bed = new ClientFixture()

@@ -2,11 +2,11 @@
 
 import type { Mutant } from '../../../../sim/mutants/mutant.ts'
 import { patched } from '../../../../sim/mutants/patched.ts'
+import { AttemptReconciler } from '../../../../src/engine/dispatch/attempt-reconciler.ts'
 import { AttemptReports } from '../../../../src/engine/dispatch/attempt-reports.ts'
-import { AttemptReconciler } from '../../../../src/engine/dispatch/roll-call.ts'
 import { ProxiedRuns } from '../../../../src/engine/mesh/client/proxied-runs.ts'
 import { Takeover } from '../../../../src/engine/runs/takeover.ts'
-import { findViolations } from './judge.ts'
+import { findViolations } from './checker.ts'
 import { CLIENT_FAULTS, ClientWorld, type Fault, NODE_FAULTS, type Shape } from './world.ts'
 
 const nothing = () => () => undefined

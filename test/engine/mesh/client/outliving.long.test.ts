@@ -1,8 +1,8 @@
 /** Runs on clients survive the loss of their engine. See docs/internals/failover.md. */
 
 import { describe, expect, test } from 'vitest'
-import type { FixtureNode } from '../bed.ts'
-import { findViolations } from './judge.ts'
+import type { FixtureNode } from '../fixture.ts'
+import { findViolations } from './checker.ts'
 import { hunt, KNOWN_BUGS, play } from './known-bugs.ts'
 import { ClientWorld, SHAPES, type Shape, type WorldClient } from './world.ts'
 

@@ -2,7 +2,7 @@ import { beforeEach, describe, expect, test } from 'vitest'
 import type { Run } from '../../../../src/api/handlers/run.ts'
 import { isCarillonError } from '../../../../src/errors.ts'
 import type { CallRequest } from '../../../../src/model/wire/calls.ts'
-import { ClientFixture, type StubSession, takeAll } from '../../../support/client-bed.ts'
+import { ClientFixture, type StubSession, takeAll } from '../../../support/client-fixture.ts'
 
 let bed: ClientFixture
 

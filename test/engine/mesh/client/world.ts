@@ -17,7 +17,7 @@ import { DEFAULT_CLIENT_OPTIONS } from '../../../../src/engine/config.ts'
 import { ClientProxy } from '../../../../src/engine/mesh/client/proxy.ts'
 import { parseHandlerLimit } from '../../../../src/model/task/limits.ts'
 import type { Guarantee } from '../../../../src/model/task/policy.ts'
-import { type FixtureNode, MeshFixture } from '../bed.ts'
+import { type FixtureNode, MeshFixture } from '../fixture.ts'
 
 export const LIMIT = 2
 export const STEPS = 4

@@ -7,7 +7,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { TaskRequest } from '../../../../src/engine/requests/request-router.ts'
 import { runs } from '../../../support/tasks.ts'
-import { DEADLINE_MS, definition, ForwarderFixture, StubClient } from '../../requests/forwarder-bed.ts'
+import { DEADLINE_MS, definition, ForwarderFixture, StubClient } from '../../requests/forwarder-fixture.ts'
 
 const RANGES = 4
 const NODES = ['here', 'a', 'b', 'c'] as const

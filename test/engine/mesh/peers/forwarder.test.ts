@@ -7,7 +7,7 @@ import { VirtualClock } from '../../../../sim/virtual-clock.ts'
 import { ForwardedCall } from '../../../../src/engine/mesh/peers/forwarded-calls.ts'
 import { WaitingCalls } from '../../../../src/engine/mesh/peers/owner-lookup.ts'
 import type { TaskRequest } from '../../../../src/engine/requests/request-router.ts'
-import { DEADLINE_MS, definition, ForwarderFixture, StubClient } from '../../requests/forwarder-bed.ts'
+import { DEADLINE_MS, definition, ForwarderFixture, StubClient } from '../../requests/forwarder-fixture.ts'
 
 function schedule(bed: ForwarderFixture, client: StubClient, number: number, range = 0): void {
   bed.forwarder.schedule(client, number, [definition(`${range}-0-${number}-0`)], 0)

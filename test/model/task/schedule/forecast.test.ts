@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { nextOccurrences } from '../../../../dashboard/lines.ts'
+import { nextOccurrences } from '../../../../dashboard/timeline-rows.ts'
 import { DEFAULT_POLICY } from '../../../../src/model/task/policy.ts'
 import {
   FORECAST_MINUTES,

@@ -3,7 +3,7 @@
 import { expect, test } from 'vitest'
 import type { Process } from '../../../../sim/replication/process.ts'
 import type { Replica } from '../../../../src/protocols/replication/range/replica.ts'
-import { ReplicationFixture } from '../bed.ts'
+import { ReplicationFixture } from '../fixture.ts'
 
 const TASK = { everyMs: 1000, count: 1e6, runMs: 600 }
 

@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { RangeWriter } from '../../../../src/protocols/replication/range/range-changes.ts'
-import { ReplicationFixture } from '../bed.ts'
+import { ReplicationFixture } from '../fixture.ts'
 
 test('the hole for an unreadable change survives a sync that started earlier', () => {
   const bed = new ReplicationFixture()

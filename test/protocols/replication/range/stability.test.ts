@@ -4,7 +4,7 @@
  */
 
 import { expect, test } from 'vitest'
-import { FormerReplicaSets } from '../../../../src/protocols/replication/former-lists.ts'
+import { FormerReplicaSets } from '../../../../src/protocols/replication/former-replica-sets.ts'
 import type { ReplicationMessage, Stable } from '../../../../src/protocols/replication/messages.ts'
 import { REPLICATION_DEFAULTS } from '../../../../src/protocols/replication/options.ts'
 import { ChangeLog } from '../../../../src/protocols/replication/range/change-log.ts'

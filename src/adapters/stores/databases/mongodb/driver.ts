@@ -17,7 +17,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { CarillonError } from '../../../../errors.ts'
 import type { CursorOptions } from '../../../../ports/store.ts'
 import type { Area, Entry, EntryOp, RecordDriver, RecordName, VersionedRecord } from '../records/driver.ts'
-import { bytesOf } from '../records/parts.ts'
+import { bytesOf } from '../records/entry-ops.ts'
 import { type ClientSession, type MongoHandles, Server, type StoredDocument } from './server.ts'
 
 const MAJORITY = { w: 'majority', j: true } as const

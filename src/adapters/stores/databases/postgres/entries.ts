@@ -20,7 +20,7 @@ import {
   type SlotContext,
   type SlotEntries,
 } from '../database-store.ts'
-import { ReadBatcher } from '../gathered-reads.ts'
+import { ReadBatcher } from '../read-batcher.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
 import { byteaArray, Database, type Row, type Values } from './database.ts'
 import { prepareSchema } from './schema.ts'

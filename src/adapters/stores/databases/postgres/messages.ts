@@ -5,7 +5,7 @@
 
 import { plainBytes } from '../../../../lib/bytes.ts'
 import type { Mailbox, Message, OutgoingMessage } from '../../../network/database/messages.ts'
-import { PollBackoff } from '../message-wait.ts'
+import { PollBackoff } from '../poll-backoff.ts'
 import { byteaArray, type Database, type Row } from './database.ts'
 
 const CHANNEL = 'carillon_'

@@ -19,11 +19,11 @@ import {
   type SlotContext,
   type SlotEntries,
 } from '../database-store.ts'
-import { ReadBatcher } from '../gathered-reads.ts'
+import { ReadBatcher } from '../read-batcher.ts'
 import type { SequencedWrite, Statement } from '../recent-writes.ts'
 import type { EntryOp, RecordDriver } from './driver.ts'
+import { bytesOf, listKeys, readValues, splitIntoChunks } from './entry-ops.ts'
 import { SlotHead } from './head.ts'
-import { bytesOf, listKeys, readValues, splitIntoChunks } from './parts.ts'
 
 /** Maximum values or pages in a batch of reads that shares one head check. Larger batches would delay other work. */
 const BATCH_VALUES_MAX = 2000

@@ -9,7 +9,7 @@
  *   version   the epoch, the step number and the mark of the last write, separated by spaces
  *   body      empty, or the number of staged chunks in decimal
  *
- * Chunks are keyed by index. Together they contain the encoded operations (parts.ts).
+ * Chunks are keyed by index. Together they contain the encoded operations (entry-ops.ts).
  */
 
 import { CarillonError } from '../../../../errors.ts'
@@ -23,7 +23,7 @@ import {
   readValues,
   splitIntoCalls,
   splitIntoChunks,
-} from './parts.ts'
+} from './entry-ops.ts'
 
 const NO_INTENT = new Uint8Array(0)
 

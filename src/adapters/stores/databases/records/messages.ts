@@ -10,9 +10,9 @@
 
 import { ByteReader, ByteWriter, fromLatin1, toLatin1, tryDecode } from '../../../../lib/bytes.ts'
 import type { Mailbox, Message, OutgoingMessage } from '../../../network/database/messages.ts'
-import { PollBackoff } from '../message-wait.ts'
+import { PollBackoff } from '../poll-backoff.ts'
 import type { EntryOp, RecordDriver } from './driver.ts'
-import { listKeys, splitIntoCalls, splitIntoChunks } from './parts.ts'
+import { listKeys, splitIntoCalls, splitIntoChunks } from './entry-ops.ts'
 import type { MailboxSlots } from './slots.ts'
 
 const AREA = 'messages'

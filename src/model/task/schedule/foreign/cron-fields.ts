@@ -6,7 +6,7 @@
  */
 
 import { quartzTimes, SIX_FIELDS } from './dialects.ts'
-import { type TranslatedSchedule, type Translation, translateTimes, tryParse } from './our-schedule.ts'
+import { type TranslatedSchedule, type Translation, translateTimes, tryParse } from './translated-schedule.ts'
 
 const [HOUR, DAY, MONTH, WEEKDAY] = [2, 3, 4, 5]
 const YEAR = /^(?:\*|\?|[12]\d{3}(?:[-/,]\d{1,4})*)$/

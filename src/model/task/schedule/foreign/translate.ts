@@ -8,7 +8,7 @@ import { parseCron } from '../cron.ts'
 import { parseDuration } from '../duration.ts'
 import { translateCronFields } from './cron-fields.ts'
 import { onCalendarTimes } from './on-calendar.ts'
-import { type TranslatedSchedule, type Translation, translateTimes, tryParse } from './our-schedule.ts'
+import { type TranslatedSchedule, type Translation, translateTimes, tryParse } from './translated-schedule.ts'
 
 const LENGTH_MAX = 512
 const ORDER = ['tz', 'cron', 'rrule', 'every', 'at', 'start', 'end', 'max', 'jitter'] as const

@@ -1,0 +1,109 @@
+/**
+ * A dialog that retries failed runs with an edited payload: a replacement for one run, or a merge patch for several.
+ */
+
+import type { JSX } from 'preact'
+import { useState } from 'preact/hooks'
+import { applyMergePatch } from '../src/lib/json.ts'
+import type { RunView } from '../src/model/task/views.ts'
+import { Dialog } from './dialog.tsx'
+import { parsePayload } from './draft.ts'
+import { pluralize } from './format.ts'
+import { errorOf, LOAD_ONCE, useLoaded, useMesh } from './mesh.ts'
+import { useNotify } from './parts.tsx'
+import { redrive, redriveSummary } from './redrive.ts'
+
+export function EditPayloadDialog({
+  runs,
+  closed,
+  driven,
+}: {
+  runs: readonly RunView[]
+  closed: () => void
+  driven: (runs: readonly RunView[]) => void
+}): JSX.Element {
+  const { calls } = useMesh()
+  const notify = useNotify()
+  const [text, setText] = useState<string | undefined>()
+  const [problem, setProblem] = useState('')
+  const [isBusy, setBusy] = useState(false)
+  const [newest] = runs
+  const { value: task, error } = useLoaded(
+    `payload ${newest?.task}`,
+    signal => calls.task(newest?.task ?? '', { signal }),
+    LOAD_ONCE,
+  )
+  const isOne = runs.length === 1
+  const known = task?.payload === undefined ? '' : JSON.stringify(task.payload, null, 2)
+  const written = text ?? (isOne ? known : '')
+  const isRecurring = task != null && task.schedule.kind !== 'at'
+  const run = async (event: SubmitEvent): Promise<void> => {
+    event.preventDefault()
+    if (isBusy) return
+    setBusy(true)
+    try {
+      const given = parsePayload(written)
+      const isPatch = typeof given === 'object' && given !== null && !Array.isArray(given)
+      if (!isOne && !isPatch)
+        throw new Error('Enter a JSON object with the fields to change, such as {"retries": 3}.')
+      const outcome = await redrive(calls, runs, payload => (isOne ? given : applyMergePatch(payload, given)))
+      driven([...outcome.started, ...outcome.well])
+      if (outcome.refused > 0) throw new Error(redriveSummary(outcome))
+      notify(redriveSummary(outcome))
+      closed()
+    } catch (error) {
+      setProblem(errorOf(error).message)
+    }
+    setBusy(false)
+  }
+  return (
+    <Dialog
+      title={
+        isOne
+          ? `Retry ${newest?.task} with a new payload`
+          : `Edit ${pluralize(runs.length, 'payload')} and retry`
+      }
+      closed={closed}
+    >
+      {task === null || error !== undefined ? (
+        <p>{error?.message ?? 'The task has finished, and its payload is no longer stored.'}</p>
+      ) : (
+        <form class="fields" onSubmit={event => void run(event)}>
+          {isRecurring && (
+            <p>
+              This task is recurring, so the edited payload runs as a separate one-off task. Future runs keep
+              the original payload.
+            </p>
+          )}
+          <label>
+            {isOne ? 'Payload (JSON)' : 'Fields to change in each payload (JSON, null removes a field)'}
+            <textarea
+              value={written}
+              rows={isOne ? 8 : 4}
+              spellcheck={false}
+              onInput={event => setText(event.currentTarget.value)}
+              placeholder={isOne ? 'none' : '{"field": "new value"}'}
+            />
+          </label>
+          {!isOne && known !== '' && (
+            <>
+              <p class="soft small">Payload of the latest failed task, {newest?.task}:</p>
+              <pre>{known}</pre>
+            </>
+          )}
+          <p class="bad" role="alert">
+            {problem}
+          </p>
+          <div class="acts">
+            <button type="submit" class="main" aria-busy={isBusy}>
+              {isOne ? 'Retry' : `Retry ${pluralize(runs.length, 'run')}`}
+            </button>
+            <button type="button" onClick={closed}>
+              Close
+            </button>
+          </div>
+        </form>
+      )}
+    </Dialog>
+  )
+}

@@ -1,0 +1,124 @@
+/** Cards for the issues that need an operator. Each shows the problem, its cause and buttons for the remedy. */
+
+import type { JSX } from 'preact'
+import { useState } from 'preact/hooks'
+import { ConfirmDialog } from './dialog.tsx'
+import { pluralize } from './format.ts'
+import type { Issue } from './issues.ts'
+import { Mark } from './marks.tsx'
+import { useMesh } from './mesh.ts'
+import { CallButton } from './parts.tsx'
+import { useHasRole } from './role.tsx'
+import { hrefOf } from './route.ts'
+
+export function IssueList({
+  needs,
+  isHere = () => false,
+  again,
+}: {
+  needs: readonly Issue[]
+  /** Returns true for the current view, so that a card does not link to the view that shows it. */
+  isHere?: (view: string) => boolean
+  again: () => void
+}): JSX.Element | null {
+  if (needs.length === 0) return null
+  return (
+    <ul class="needs" aria-label="Issues">
+      {needs.map(need => (
+        <IssueCard key={need.key} need={need} isHere={isHere} again={again} />
+      ))}
+    </ul>
+  )
+}
+
+function IssueCard({
+  need,
+  isHere,
+  again,
+}: {
+  need: Issue
+  isHere: (view: string) => boolean
+  again: () => void
+}): JSX.Element {
+  const mesh = useMesh()
+  const { title, reason, dead = [], see, isBad, forget, end, isFreeze } = need
+  const retry = async (): Promise<void> => {
+    for (const id of dead) await mesh.calls.retry(id)
+  }
+  return (
+    <li class="need">
+      <Mark outcome={isBad ? 'failed' : 'late'} word={isBad ? 'error:' : 'warning:'} />
+      <div>
+        <h2>{title}</h2>
+        <p>{reason}</p>
+      </div>
+      <div class="do">
+        {see !== undefined && !isHere(see.view) && (
+          <a class="button main" href={hrefOf(see.view, see.id, see.query)}>
+            Details
+          </a>
+        )}
+        {end !== undefined && (
+          <CallButton needs="worker" call={() => mesh.calls.cancel(end)} done="Run cancelled" then={again}>
+            Cancel run
+          </CallButton>
+        )}
+        {isFreeze === true && (
+          <CallButton needs="operator" call={() => mesh.calls.thaw()} done="Freeze ended" then={again}>
+            End freeze
+          </CallButton>
+        )}
+        {dead.length > 0 && (
+          <CallButton
+            needs="operator"
+            call={retry}
+            done={`${pluralize(dead.length, 'run')} retried`}
+            then={again}
+          >
+            Retry
+          </CallButton>
+        )}
+        {forget !== undefined && isHere('mesh') && (
+          <ForgetNodeButton store={forget} title={title} again={again} />
+        )}
+      </div>
+    </li>
+  )
+}
+
+function ForgetNodeButton({
+  store,
+  title,
+  again,
+}: {
+  store: string
+  title: string
+  again: () => void
+}): JSX.Element | null {
+  const { calls } = useMesh()
+  const isAdmin = useHasRole('admin')
+  const [isConfirming, setConfirming] = useState(false)
+  if (!isAdmin) return null
+  const close = (): void => setConfirming(false)
+  return (
+    <>
+      <button type="button" onClick={() => setConfirming(true)}>
+        Forget node
+      </button>
+      {isConfirming && (
+        <ConfirmDialog
+          title="Forget this node permanently?"
+          action="Forget node"
+          needs="admin"
+          call={() => calls.forget(store)}
+          done="Node removed. Its replicas are being rebuilt on other nodes."
+          then={again}
+          closed={close}
+        >
+          {title}. Forgetting the node removes it from the mesh and rebuilds its replicas on other nodes.
+          Tasks stored only on this node are lost.
+        </ConfirmDialog>
+      )}
+    </>
+  )
+}

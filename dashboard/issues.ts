@@ -1,0 +1,206 @@
+/** Derives the issues that need an operator's attention, each with its cause and remedy. */
+
+import { frozenText, nodesText } from '../src/model/task/freeze.ts'
+import { hangingKeyOf, hangingReason, hangingTitle } from '../src/model/task/hanging.ts'
+import { heldTitle } from '../src/model/task/held.ts'
+import { FAILURES_MAX } from '../src/model/task/states.ts'
+import type { LastRun, RingView, RunView, StatusView, TaskView } from '../src/model/task/views.ts'
+import { dateText, pluralize, sentence, shortJson } from './format.ts'
+import { labelOf } from './labels.ts'
+import { meshIssues } from './mesh-issues.ts'
+
+/** This many consecutive failures turn a warning into an error. */
+const FAILURES_FOR_ERROR = 3
+
+export interface Issue {
+  readonly key: string
+  readonly isBad: boolean
+  readonly title: string
+  readonly reason: string
+  /** The IDs of tasks to offer for retry, because they are dead or their latest run failed. */
+  readonly dead?: readonly string[]
+  /** The ID of a hanging run to offer for cancellation. */
+  readonly end?: string
+  /** The target of the "Details" link. */
+  readonly see?: {
+    readonly view: string
+    readonly id?: string
+    readonly query?: Readonly<Record<string, string>>
+  }
+  /** Set if the issue is a freeze, which the user can end. */
+  readonly isFreeze?: true
+  /** The ID of an unreachable member to offer for removal. */
+  readonly forget?: string
+}
+
+export interface IssueInputs {
+  readonly status: StatusView
+  readonly ring: RingView | null
+  readonly dead: readonly TaskView[]
+  /** True if more dead tasks exist than `dead` lists. */
+  readonly hasMoreDead: boolean
+  /** Recurring tasks whose latest run failed. */
+  readonly failing: readonly TaskView[]
+  /** The latest error by task ID, for a sample of the tasks. */
+  readonly errors: ReadonlyMap<string, RunView['error']>
+  /** The browser's clock. */
+  readonly now: number
+  /** The browser's time when the status was requested. Defaults to `now`. */
+  readonly askedAt?: number
+}
+
+/**
+ * Returns the recurring tasks whose latest run failed. Paused tasks are excluded, because someone is already handling
+ * them.
+ */
+export function failingTasks(tasks: readonly TaskView[]): TaskView[] {
+  return tasks.filter(({ state, lastRun }) => state !== 'dead' && state !== 'paused' && isFailing(lastRun))
+}
+
+/** Limits on the failed runs to scan and on the tasks to fetch for them. */
+const FAILED_RUNS = 200
+const TASKS_READ = 50
+
+/** Uses the run history to find recently failed tasks that are not among the tasks already loaded. */
+export async function findRecentlyFailed(
+  { history, task }: FailedCalls,
+  seen: readonly TaskView[],
+): Promise<TaskView[]> {
+  const known = new Set(seen.map(({ id }) => id))
+  const { items } = await history({ state: 'failed', since: '24h' }, FAILED_RUNS)
+  const ids = [...new Set(items.map(run => run.task))].filter(id => !known.has(id))
+  const found = await Promise.all(ids.slice(0, TASKS_READ).map(task))
+  return found.filter(each => each !== null)
+}
+
+export interface FailedCalls {
+  readonly history: (
+    filter: { readonly state: 'failed'; readonly since: string },
+    limit: number,
+  ) => Promise<{ readonly items: readonly RunView[] }>
+  readonly task: (id: string) => Promise<TaskView | null>
+}
+
+export function isFailing(lastRun: LastRun | undefined): boolean {
+  return lastRun?.state === 'failed' || lastRun?.state === 'unknown'
+}
+
+/** Formats a count of consecutive failures, such as '7 times'. Adds 'at least' once the counter has reached its cap. */
+export function timesText(failures: number): string {
+  return `${failures < FAILURES_MAX ? '' : 'at least '}${pluralize(failures, 'time')}`
+}
+
+export function findIssues({
+  status,
+  ring,
+  dead,
+  hasMoreDead,
+  errors,
+  failing,
+  now,
+  askedAt = now,
+}: IssueInputs): Issue[] {
+  const { withoutWorker, takesWork, refusal } = status
+  const issues = [
+    ...freezeIssues(status, now),
+    ...hangingIssues(status, now),
+    ...replayMismatchIssues(status),
+  ]
+  if (!takesWork)
+    issues.push({
+      key: 'work',
+      isBad: true,
+      title: 'This node is rejecting new tasks',
+      reason: `${sentence(refusal ?? 'The disk is full, or the node is shutting down')} Existing tasks are retained.`,
+    })
+  for (const { name, waiting } of withoutWorker)
+    issues.push({
+      key: `worker ${name}`,
+      isBad: true,
+      title: `No worker for ${name}: ${pluralize(waiting, 'run')} waiting`,
+      reason:
+        'No process has registered this handler. Start a process that has the handler, or cancel the tasks.',
+      see: { view: 'tasks', query: { name } },
+    })
+  for (const [name, tasks] of Map.groupBy(dead, task => task.name)) {
+    const error = errorOf(tasks, errors)
+    const count = `${pluralize(tasks.length, 'task')}${hasMoreDead ? ' or more' : ''}`
+    issues.push({
+      key: `dead ${name}`,
+      isBad: true,
+      title:
+        tasks.length === 1
+          ? `${labelOf(tasks[0] as TaskView)} failed permanently`
+          : `${name} failed permanently: ${count}`,
+      reason: error === undefined ? 'All attempts have failed.' : shortJson(error.message, 300),
+      dead: tasks.map(({ id }) => id),
+      see:
+        tasks.length === 1
+          ? { view: 'tasks', id: tasks[0]?.id as string }
+          : { view: 'tasks', query: { state: 'dead', name } },
+    })
+  }
+  for (const [name, tasks] of Map.groupBy(failing, task => task.name)) {
+    const error = errorOf(tasks, errors)
+    const [first] = tasks as [TaskView]
+    const { failures = 1, endedAt = now } = first.lastRun ?? {}
+    const last = `at ${dateText(endedAt, now)}`
+    issues.push({
+      key: `failing ${name}`,
+      isBad: tasks.some(({ lastRun }) => (lastRun?.failures ?? 0) >= FAILURES_FOR_ERROR),
+      title:
+        tasks.length > 1
+          ? `The latest runs of ${pluralize(tasks.length, 'task')} failed (handler ${name})`
+          : failures > 1
+            ? `${labelOf(first)} failed ${timesText(failures)} in a row, most recently ${last}`
+            : `The last run of ${labelOf(first)} failed ${last}`,
+      reason: error === undefined ? 'All attempts have failed.' : shortJson(error.message, 300),
+      dead: tasks.map(({ id }) => id),
+      see: tasks.length === 1 ? { view: 'tasks', id: first.id } : { view: 'tasks', query: { name } },
+    })
+  }
+  return [...issues, ...meshIssues(status, ring, askedAt)]
+}
+
+function freezeIssues({ freeze }: StatusView, now: number): Issue[] {
+  if (freeze === undefined) return []
+  const { since, except } = freeze
+  const others = except === undefined ? '' : ` Not frozen: ${nodesText(except)}.`
+  return [
+    {
+      key: 'freeze',
+      isBad: except !== undefined,
+      title: `The mesh is ${frozenText(freeze, at => dateText(at, now))}`,
+      reason: `No runs have started since ${dateText(since, now)}. New tasks are still accepted. After the freeze, each task's misfire policy decides whether missed occurrences run.${others}`,
+      isFreeze: true,
+    },
+  ]
+}
+
+function hangingIssues({ hanging = [], now: nodeNow }: StatusView, now: number): Issue[] {
+  const clock = (at: number): string => dateText(at, now)
+  return hanging.map(each => ({
+    key: `hanging ${hangingKeyOf(each)}`,
+    isBad: true,
+    title: hangingTitle(each, nodeNow, clock),
+    reason: sentence(hangingReason(each, nodeNow, clock)),
+    end: each.run,
+    see: { view: 'tasks', id: each.task },
+  }))
+}
+
+function replayMismatchIssues({ held = [] }: StatusView): Issue[] {
+  return held.map(each => ({
+    key: `held ${each.name}`,
+    isBad: true,
+    title: heldTitle(each),
+    reason:
+      'The handler no longer matches the recorded steps. No step was repeated or undone. Deploy a compatible handler, or open the run and choose "Ignore step changes".',
+    see: { view: 'tasks', id: each.task },
+  }))
+}
+
+/** Returns the first known error. The tasks of one handler usually fail for the same reason. */
+function errorOf(tasks: readonly TaskView[], errors: IssueInputs['errors']): RunView['error'] {
+  return tasks.map(({ id }) => errors.get(id)).find(error => error !== undefined)
+}

@@ -1,0 +1,227 @@
+/**
+ * The details of one occurrence: an explanation of its outcome, the attempts, the steps, the log, and the result or
+ * error.
+ */
+
+import type { JSX } from 'preact'
+import { useState } from 'preact/hooks'
+import { isRunEnd } from '../src/model/task/states.ts'
+import type { RunView, StepView, TaskView } from '../src/model/task/views.ts'
+import type { MeshEvent } from '../src/model/wire/events.ts'
+import { Attempts } from './attempts.tsx'
+import { EditPayloadDialog } from './edit-payload-dialog.tsx'
+import { dateText, formatDuration, secondsText, shortJson } from './format.ts'
+import { Mark } from './marks.tsx'
+import { useLoaded, useMesh } from './mesh.ts'
+import { outcomeOf } from './outcomes.ts'
+import { CallButton, ErrorBanner } from './parts.tsx'
+import { useHasRole } from './role.tsx'
+import { describeExplanation, describeRun } from './run-descriptions.ts'
+
+const STEPS_SHOWN = 50
+
+export function RunDetails({
+  run,
+  task,
+  now,
+  again,
+}: {
+  run: RunView
+  task: TaskView | null
+  now: number
+  again: () => void
+}): JSX.Element {
+  const { calls } = useMesh()
+  const { id, scheduledAt, state, error, result, steps = [], progress } = run
+  const isOpen = !isRunEnd(state)
+  const concernsRun = (event: MeshEvent): boolean => 'run' in event && event.run === id
+  const { value: logs = [] } = useLoaded(
+    `logs ${id}`,
+    signal => calls.logs(id, { signal }),
+    isOpen ? 3000 : 60_000,
+    concernsRun,
+  )
+  const { value: explanation } = useLoaded(
+    `why ${id}`,
+    signal => calls.explain(id, undefined, { signal }),
+    isOpen ? 5000 : 60_000,
+    concernsRun,
+  )
+  // The explanation is stale if the run's state has changed since it was fetched.
+  const isCurrent = explanation?.run?.state === state
+  const isTwice = explanation?.reasons.some(({ code }) => code === 'ran-twice') === true
+  const outcome = isTwice && state === 'completed' ? 'twice' : outcomeOf(run, task?.policy.precision)
+  const hasFailed = state === 'failed' || state === 'unknown'
+  return (
+    <section aria-labelledby="run">
+      <h2 id="run">
+        {dateText(scheduledAt, now)} <span class="run-id">{id}</span>
+      </h2>
+      <div class="card">
+        <p class="why">
+          <Mark outcome={outcome} />{' '}
+          {explanation !== undefined && isCurrent
+            ? describeExplanation({ ...explanation, run }, task, now)
+            : describeRun(run, task, now)}
+        </p>
+        {explanation !== undefined && explanation.attempts.length > 1 && (
+          <Attempts at={scheduledAt} attempts={explanation.attempts} now={now} />
+        )}
+        {hasFailed && <RetryButtons run={run} task={task} again={again} />}
+        {isOpen && (
+          <p class="acts">
+            {run.held !== undefined && (
+              <CallButton
+                needs="operator"
+                call={() => calls.retry(id, { ignoreStepChanges: true })}
+                done="Run resumed"
+                then={again}
+              >
+                Ignore step changes
+              </CallButton>
+            )}
+            <CallButton needs="worker" call={() => calls.cancel(id)} done="Run cancelled" then={again}>
+              Cancel run
+            </CallButton>
+          </p>
+        )}
+        {steps.length > 0 && (
+          <>
+            <h3>Steps</h3>
+            <ol class="steps">
+              {steps.slice(-STEPS_SHOWN).map((step, i) => (
+                <Step key={`${step.name} ${i}`} step={step} now={now} />
+              ))}
+            </ol>
+          </>
+        )}
+        {logs.length > 0 && (
+          <>
+            <h3>Log</h3>
+            <pre>
+              {logs.map(({ at, line }, i) => (
+                <span key={`${at} ${i}`}>
+                  <i>{secondsText(at)}</i> {line}
+                  {'\n'}
+                </span>
+              ))}
+            </pre>
+          </>
+        )}
+        {progress !== undefined && !isRunEnd(state) && <Value title="Progress" value={progress} />}
+        {result !== undefined && result !== null && <Value title="Result" value={result} />}
+        {error !== undefined && state !== 'skipped' && state !== 'missed' && (
+          <>
+            <h3>Error</h3>
+            <pre>
+              {[error.stack ?? `${error.name}: ${error.message}`, error.stdout, error.stderr]
+                .filter(Boolean)
+                .join('\n\n')}
+            </pre>
+          </>
+        )}
+      </div>
+    </section>
+  )
+}
+
+function RetryButtons({
+  run,
+  task,
+  again,
+}: {
+  run: RunView
+  task: TaskView | null
+  again: () => void
+}): JSX.Element | null {
+  const { calls } = useMesh()
+  const isOperator = useHasRole('operator')
+  const [isEditing, setEditing] = useState(false)
+  if (!isOperator) return null
+  return (
+    <p class="acts">
+      <CallButton needs="operator" call={() => calls.retry(run.id)} done="Run retried" then={again}>
+        Retry run
+      </CallButton>
+      {task !== null && (
+        <button type="button" onClick={() => setEditing(true)}>
+          Edit and retry
+        </button>
+      )}
+      {isEditing && <EditPayloadDialog runs={[run]} closed={() => setEditing(false)} driven={again} />}
+    </p>
+  )
+}
+
+/** Explains a time that has no run: a future occurrence, a skipped one, or a time outside the schedule. */
+export function OccurrenceDetails({
+  id,
+  at,
+  task,
+  now,
+}: {
+  id: string
+  at: number
+  task: TaskView | null
+  now: number
+}): JSX.Element {
+  const { calls } = useMesh()
+  const { value, error, again } = useLoaded(
+    `why ${id} ${at}`,
+    signal => calls.explain(id, at, { signal }),
+    10_000,
+  )
+  return (
+    <section aria-labelledby="run">
+      <h2 id="run">{dateText(at, now)}</h2>
+      <ErrorBanner error={error} again={again} />
+      {value !== undefined && (
+        <div class="card">
+          <p class="why">
+            <Mark outcome={value.verdict === 'will-run' ? 'next' : 'none'} word="" />{' '}
+            {describeExplanation(value, task, now)}
+          </p>
+        </div>
+      )}
+    </section>
+  )
+}
+
+function Value({ title, value }: { title: string; value: unknown }): JSX.Element {
+  return (
+    <>
+      <h3>{title}</h3>
+      <pre>{typeof value === 'string' ? value : JSON.stringify(value, null, 2)}</pre>
+    </>
+  )
+}
+
+const KINDS = {
+  step: '',
+  sleep: 'sleep',
+  wait: 'wait for',
+  all: 'wait for child tasks',
+  undo: 'undo',
+} as const
+
+function Step({ step, now }: { step: StepView; now: number }): JSX.Element {
+  const { name, kind, state, endedAt, ms, attempt = 1, result, error, until } = step
+  const words = kind === 'sleep' || kind === 'all' ? KINDS[kind] : `${KINDS[kind]} ${name}`.trim()
+  return (
+    <li>
+      <Mark outcome={state === 'completed' ? 'ok' : state === 'failed' ? 'failed' : 'waiting'} word={state} />
+      <b>{words}</b>
+      <span class="soft">
+        {endedAt !== null && secondsText(endedAt)}
+        {ms !== undefined && `, took ${formatDuration(ms)}`}
+        {attempt > 1 && `, attempt ${attempt}`}
+        {step.unasked === true && ', no longer called by the handler'}
+        {step.bytes !== undefined && `, ${step.bytes} bytes`}
+        {endedAt === null && typeof until === 'number' && `until ${dateText(until, now)}`}
+      </span>
+      <code>
+        {error === undefined ? (result === undefined ? '' : shortJson(result, 120)) : error.message}
+      </code>
+    </li>
+  )
+}

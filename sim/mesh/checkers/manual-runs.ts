@@ -1,0 +1,73 @@
+/** Identifies manually triggered runs from the recorded calls. */
+
+import type { Attempt } from '../../history.ts'
+import type { MeshHistory } from '../history.ts'
+import type { MeshTaskLog } from '../tasks/mesh-op.ts'
+import type { TaskHistory } from '../tasks/task-history.ts'
+import { replicatedBy } from './duplicate-causes.ts'
+import { latestDeliveryAt, ranWithin, wereSeveralDown } from './fault-queries.ts'
+import { guaranteeOf } from './task-log.ts'
+import { COLLISION_SHIFT_MS } from './timeliness.ts'
+
+/**
+ * Whether a trigger call may have created the run. A retried trigger can create a second run, and the retry of a
+ * rejected trigger counts as a new request.
+ */
+export function mayBeManualRun(
+  history: MeshHistory,
+  tasks: TaskHistory,
+  taskLog: MeshTaskLog,
+  runId: string,
+  instant: number,
+): boolean {
+  return taskLog.ops.some(({ method, outcome, answer, answers, sendCount, isRouted, sentAt, ackAt }) => {
+    if (method !== 'trigger') return false
+    if (answer?.run === runId) return true
+    // One request never makes two runs of a strict task.
+    if (answer !== undefined && guaranteeOf(taskLog) !== 'at-least-once') return false
+    // While several nodes are down, a node may not recognize the retry and may create another run.
+    const isNew = (each: (typeof answers)[number]): boolean =>
+      each.code === 'done' && each.at > (ackAt ?? sentAt) && wereSeveralDown(history, each.at)
+    if (
+      answers.some(
+        each => isNew(each) && Math.abs(tasks.toMonotonic(instant) - each.at) <= COLLISION_SHIFT_MS,
+      )
+    )
+      return true
+    if (answer !== undefined && sendCount === 1 && !isRouted) return false
+    const at = tasks.toMonotonic(instant)
+    const skewMs = latestWall(tasks, 0) - tasks.wallOffset
+    const doneAt = outcome === 'done' ? undefined : answers.find(({ code }) => code === 'done')?.at
+    const until = latestDeliveryAt(history, sentAt, doneAt ?? ackAt ?? history.endedAt)
+    return at >= sentAt - skewMs - COLLISION_SHIFT_MS && at <= until + skewMs + COLLISION_SHIFT_MS
+  })
+}
+
+/** Returns an upper bound on any node's wall clock at the monotonic time `at`. */
+export function latestWall({ skews, wallOffset }: TaskHistory, at: number): number {
+  return at + wallOffset + Math.max(0, ...skews.map(({ ms }) => Math.abs(ms)))
+}
+
+/**
+ * Whether a triggered run was lost with a disk before it was replicated or acknowledged. The retried trigger then
+ * creates a different run, whereas a scheduled run would be repeated.
+ */
+export function isLostManualRun(history: MeshHistory, tasks: TaskHistory, attempt: Attempt): boolean {
+  const { runId, instant } = attempt
+  const taskLog = attempt.story as MeshTaskLog
+  if (taskLog.ops.some(({ answer }) => answer?.run === runId)) return false
+  return mayBeManualRun(history, tasks, taskLog, runId, instant) && mayBeLostWithDisk(history, attempt)
+}
+
+/** Whether a disk was lost before the attempt's outcome had to be replicated, or before any other node was running. */
+export function mayBeLostWithDisk(history: MeshHistory, { endedAt = 0 }: Attempt): boolean {
+  const until = replicatedBy(history, endedAt)
+  const nodes = new Set(history.starts.map(({ node }) => node))
+  return history.starts.some(({ at, node, disk }) => {
+    if (at < endedAt) return false
+    if (at > until && [...nodes].some(other => other !== node && ranWithin(history, other, endedAt, at)))
+      return false
+    const before = history.starts.findLast(each => each.node === node && each.at < endedAt)
+    return before !== undefined && before.disk !== disk
+  })
+}

@@ -1,0 +1,100 @@
+/**
+ * Checks the run history against what handlers did. It must list every completed run, and no completion that did not
+ * happen. It must be sorted by end time and have no duplicates. `explain()` must agree with it.
+ */
+
+import { runsOf } from '../../checkers/task-log.ts'
+import type { Attempt } from '../../history.ts'
+import { AUDIT_HANDLERS } from '../audit/audit-handlers.ts'
+import { FLOW_HANDLERS } from '../flow/flow-handlers.ts'
+import type { MeshHistory } from '../history.ts'
+import type { MeshTaskLog } from '../tasks/mesh-op.ts'
+import { TIMED_HANDLER } from '../timing/timing-history.ts'
+import type { MeshChecker } from './checker.ts'
+import { replicatedBy } from './duplicate-causes.ts'
+import { mayBeLostWithDisk } from './manual-runs.ts'
+import { isWorkflowRun } from './steps.ts'
+import { formatTimeline, hasCompleted } from './task-log.ts'
+
+export const pastRuns: MeshChecker = {
+  name: 'past-runs',
+  check(history, _plan, fail) {
+    const { tasks } = history
+    if (tasks?.pastRuns === undefined) return
+    const listed = new Map<string, Set<string>>()
+    let before = Number.POSITIVE_INFINITY
+    const seen = new Set<string>()
+    for (const run of tasks.pastRuns) {
+      const { id, state, endedAt, attempt } = run
+      const end = `${id} ${state} ${endedAt} ${attempt}`
+      if (seen.has(end)) fail(`${id} is listed twice as ${state} at ${endedAt}`)
+      seen.add(end)
+      if (endedAt === null || endedAt > before) fail(`${id} ended at ${endedAt}, and stands behind ${before}`)
+      before = endedAt ?? before
+      if (isWorkflowRun(run) || FLOW_HANDLERS.includes(run.name) || run.name === TIMED_HANDLER) continue
+      if (AUDIT_HANDLERS.includes(run.name)) continue
+      const states = listed.get(id)
+      if (states === undefined) listed.set(id, new Set([state]))
+      else states.add(state)
+    }
+    const startedRuns = new Set<string>()
+    for (const taskLog of tasks.stories.values()) {
+      const runs = new Map(runsOf(taskLog))
+      for (const [run, own] of runs) {
+        startedRuns.add(run)
+        const before = withoutGeneration(run)
+        const attempts = before === run ? own : [...own, ...(runs.get(before) ?? [])]
+        const states = listed.get(run)
+        listed.delete(run)
+        if (states?.has('completed') === true && !attempts.some(mayHaveCompleted))
+          fail(
+            `${run} is listed as completed, and no handler completed it\n${formatTimeline(history, taskLog)}`,
+          )
+        const done = attempts.find(hasCompleted)
+        const why = tasks.explanations.get(run)
+        if (why !== undefined) history.count('explained runs')
+        const isExplainedAsCompleted = why?.verdict === 'ran' && why.reasons[0]?.code === 'completed'
+        // Recurring tasks keep running, so a run may have finished after the history was read.
+        const isWrong = isExplainedAsCompleted
+          ? !attempts.some(mayHaveCompleted)
+          : states?.has('completed') === true
+        if (why !== undefined && isWrong)
+          fail(
+            `${run} is explained as ${why.verdict}, ${why.reasons[0]?.text}\n${formatTimeline(history, taskLog)}`,
+          )
+        if (states === undefined && done !== undefined && mustBeRecorded(history, done)) {
+          history.count('past runs missing')
+          fail(`${run} completed, and is not listed\n${formatTimeline(history, taskLog)}`)
+        }
+      }
+    }
+    for (const [run, states] of listed)
+      if (states.has('completed') && !startedRuns.has(withoutGeneration(run)))
+        fail(`${run} is listed as completed, and no handler had it`)
+    history.count('past runs', tasks.pastRuns.length)
+  },
+}
+
+/**
+ * Removes the generation from a run ID. A handler receives this form if the owner did not yet know that the task ID had
+ * been used before.
+ */
+function withoutGeneration(run: string): string {
+  return run.replace(/~\d+@/, '@')
+}
+
+/** Whether the attempt completed, or ended during a crash or disconnect. */
+function mayHaveCompleted({ end }: Attempt): boolean {
+  return end === 'completed' || end === 'killed' || end === 'orphaned'
+}
+
+/** Whether the attempt's outcome must have reached the owner and been replicated. */
+function mustBeRecorded(history: MeshHistory, attempt: Attempt): boolean {
+  const { client, endedAt = 0, abortReason } = attempt
+  const until = replicatedBy(history, endedAt)
+  if (abortReason !== undefined || until > history.endedAt) return false
+  const died = history.ends.some(({ node, at }) => node === client && at >= attempt.startedAt && at <= until)
+  // Cancelling or replacing the task may have ended the run first.
+  const changes = (attempt.story as MeshTaskLog).ops.filter(({ method }) => method !== 'trigger')
+  return !died && !mayBeLostWithDisk(history, attempt) && changes.length <= 1
+}

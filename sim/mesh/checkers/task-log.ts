@@ -1,0 +1,227 @@
+/** Helpers for mesh checkers that derive a task's expected state from its recorded calls, and format its timeline. */
+
+import { parseRunId } from '../../../src/model/task/ids.ts'
+import type { Attempt } from '../../history.ts'
+import type { MeshHistory } from '../history.ts'
+import { INDETERMINATE_CODES } from '../tasks/mesh-client.ts'
+import type { MeshOp, MeshTaskLog } from '../tasks/mesh-op.ts'
+import type { TaskHistory } from '../tasks/task-history.ts'
+import { seconds } from './checker.ts'
+import { mayHaveSplitBrain } from './fault-queries.ts'
+
+/** A response that takes at least this long probably waited for unreachable peers. */
+const SLOW_RESPONSE_MS = 1000
+
+/** The definition and pause state that a task must have after all its calls. */
+export interface FinalTaskState {
+  readonly op: MeshOp
+  readonly ackAt: number
+  readonly isPaused: boolean
+  /** Whether the last pause was acknowledged as `firm`, meaning that all replicas had it. */
+  readonly isPauseFirm: boolean
+  /** When the task was last resumed, if ever. */
+  readonly resumedAt: number | undefined
+}
+
+/**
+ * Derives the task's final state. Returns `nothing` if it was cancelled or never created, and `unknown` if the
+ * responses are ambiguous.
+ */
+export function finalStateOf(
+  history: MeshHistory,
+  taskLog: MeshTaskLog,
+): FinalTaskState | 'nothing' | 'unknown' {
+  const changes = taskLog.ops.filter(({ method }) => method !== 'trigger' && method !== 'retry')
+  // The changes of a strict task form one linear history, whatever faults occur.
+  const mayConflict = (op: MeshOp, at: number): boolean =>
+    mayBeConcurrent(history, op, changes[at - 1]) || mayLoseTo(history, op, changes[at - 1])
+  if (guaranteeOf(taskLog) === 'at-least-once' && changes.some(mayConflict)) return 'unknown'
+  let finalState: FinalTaskState | undefined
+  for (const op of changes) {
+    if (op.ackAt === undefined || op.unknown) return 'unknown'
+    const isRepeated = op.sendCount - op.answers.filter(({ code }) => code === 'NOT_OWNER').length > 1
+    const { ackAt } = op
+    if (op.method === 'schedule') {
+      if (op.outcome === 'exists' && !isRepeated && finalState !== undefined) continue
+      if (op.outcome !== 'created' && op.outcome !== 'replaced') return 'unknown'
+      // A paused task stays paused when it is replaced, but a new generation starts unpaused.
+      finalState =
+        finalState?.isPaused && op.outcome === 'replaced'
+          ? { ...finalState, op, ackAt }
+          : { op, ackAt, isPaused: false, isPauseFirm: false, resumedAt: undefined }
+    } else if (op.outcome !== 'done') {
+      if (isRepeated) return 'unknown'
+    } else if (op.method === 'cancel') {
+      if (op.answer?.cancelled === true) finalState = undefined
+      else if (isRepeated) return 'unknown'
+    } else if (finalState !== undefined && op.method === 'pause')
+      finalState = { ...finalState, isPaused: true, isPauseFirm: op.answer?.firm === true }
+    else if (finalState !== undefined && op.method === 'resume')
+      finalState = { ...finalState, isPaused: false, resumedAt: ackAt }
+  }
+  return finalState ?? 'nothing'
+}
+
+/** Two owners may have executed the two changes without knowing of each other. One change wins, and the responses do not show which. */
+function mayBeConcurrent(history: MeshHistory, op: MeshOp, before: MeshOp | undefined): boolean {
+  const mayBeSplit = ({ sentAt, ackAt = history.endedAt }: MeshOp): boolean =>
+    mayHaveSplitBrain(history, sentAt, ackAt + SLOW_RESPONSE_MS)
+  if (before === undefined || !mayBeSplit(op)) return false
+  // The earlier change reached every replica, so only a temporary owner without the record can have missed it.
+  return mayBeSplit(before) || op.outcome === 'created'
+}
+
+/**
+ * Whether the earlier change may win the merge because a fast clock timestamped it. That requires that an isolated node
+ * executed `op`, which shows as a slow or indeterminate response.
+ */
+function mayLoseTo({ tasks }: MeshHistory, op: MeshOp, before: MeshOp | undefined): boolean {
+  const { sends, answers, ackAt: until = Number.POSITIVE_INFINITY } = op
+  if (tasks === undefined || before?.ackAt === undefined) return false
+  const sentAt = sends.findLast(({ at }) => at <= until)?.at ?? until
+  const wasOpen = answers.some(({ at, code }) => at < until && INDETERMINATE_CODES.has(code))
+  if (!wasOpen && until - sentAt < SLOW_RESPONSE_MS) return false
+  const shown = tasks.highestWall(before.ackAt)
+  return sends.some(({ at, node }) => tasks.wallClockOf(node, at) <= shown)
+}
+
+export function hasCompleted(attempt: Attempt): boolean {
+  return attempt.end === 'completed'
+}
+
+/** Whether the run has completed, failed permanently or exhausted its attempts. */
+export function hasFinished(attempts: readonly Attempt[]): boolean {
+  return attempts.some(each => {
+    const max = (each.version?.spec ?? each.story.parent?.spec)?.policy.retry.max ?? 1
+    return hasCompleted(each) || each.end === 'fatal' || (isFailedOrLost(each) && each.attempt >= max)
+  })
+}
+
+/**
+ * Whether a run of the task failed as poison after two crashes. The task is then paused until a user retries that run.
+ */
+export function hasPoisonRun(history: MeshHistory, { id }: Pick<MeshTaskLog, 'id'>): boolean {
+  return poisonRuns(history).some(({ task }) => task === id)
+}
+
+export function poisonRuns({ tasks }: MeshHistory): NonNullable<TaskHistory['pastRuns']> {
+  return tasks?.pastRuns?.filter(({ error }) => error?.name === 'SetAside') ?? []
+}
+
+/**
+ * Returns the runs of an at-most-once task that were reported as `unknown`. It also reads the run history, because
+ * events can be dropped.
+ */
+export function unknownRunsOf({ accepted, pastRuns = [] }: TaskHistory, taskLog: MeshTaskLog): string[] {
+  if (guaranteeOf(taskLog) !== 'at-most-once') return []
+  const isUnknown = ({ state }: { readonly state: string }): boolean => state === 'unknown'
+  const ids = [
+    ...accepted.filter(isUnknown).map(({ runId }) => runId),
+    ...pastRuns.filter(isUnknown).map(({ id }) => id),
+  ]
+  return ids.filter(id => parseRunId(id)?.taskId === taskLog.id)
+}
+
+export function guaranteeOf({ ops, parent }: MeshTaskLog): string {
+  const spec = ops.find(each => each.spec !== undefined)?.spec ?? parent?.spec
+  return spec?.policy.guarantee ?? 'at-least-once'
+}
+
+/** The longest sleep or delay of any simulated handler, with a margin. */
+const WAIT_MS_MAX = 30_000
+
+/**
+ * A wait that began at `since` may have been timed by a clock that was ahead and has been set back. The wait then lasts until the
+ * clock reaches that time again, which is after the end of the simulation.
+ */
+export function waitsForClock({ tasks, endedAt }: MeshHistory, since: number): boolean {
+  return (tasks?.skews ?? []).some(({ ms }, index) => {
+    const until = tasks?.skewEnd(index) ?? endedAt
+    return ms > 0 && until >= since - WAIT_MS_MAX && until + ms + WAIT_MS_MAX > endedAt
+  })
+}
+
+/** Returns when the attempt times out, or Infinity if it has no timeout. */
+export function timeoutAt({ story: taskLog, version, startedAt }: Attempt): number {
+  const timeoutMs = (version?.spec ?? taskLog.parent?.spec)?.policy.timeoutMs ?? 0
+  return timeoutMs > 0 ? startedAt + timeoutMs : Number.POSITIVE_INFINITY
+}
+
+/** Whether the attempt failed or lost its worker. Both count towards the retry limit. */
+function isFailedOrLost({ end }: Attempt): boolean {
+  return end === 'failed' || end === 'orphaned' || end === 'killed'
+}
+
+interface Line {
+  readonly at: number
+  readonly text: string
+}
+
+/** Formats a task's events and the concurrent faults in chronological order, for a failure message. */
+export function formatTimeline(
+  history: MeshHistory,
+  taskLog: MeshTaskLog,
+  extraLines: readonly Line[] = [],
+): string {
+  const lines = [...extraLines]
+  const parentLog = taskLog.parent?.attempts[0]?.story as MeshTaskLog | undefined
+  for (const op of [...(parentLog?.ops ?? []), ...taskLog.ops]) {
+    const of = op.spec === undefined ? '' : ` ${JSON.stringify(op.spec.schedule)}`
+    lines.push({
+      at: op.sentAt,
+      text: `${op.method} n=${op.n} of ${op.caller.slice(0, 4)} is sent to n${op.sends[0]?.node}${of}`,
+    })
+    for (const { at, node } of op.sends.slice(1))
+      lines.push({ at, text: `${op.method} n=${op.n}: again to n${node}` })
+    for (const { at, node, code } of op.answers) {
+      lines.push({ at, text: `${op.method} n=${op.n}: n${node} answers ${code}` })
+    }
+    if (op.ackAt !== undefined) {
+      const answer = op.answer === undefined ? '' : ` ${JSON.stringify(op.answer)}`
+      lines.push({ at: op.ackAt, text: `${op.method} n=${op.n} is acknowledged: ${op.outcome}${answer}` })
+    }
+  }
+  for (const each of [...(parentLog?.attempts ?? []), ...taskLog.attempts]) {
+    const name = `${each.runId} attempt ${each.attempt} on n${each.client}`
+    lines.push({ at: each.startedAt, text: `${name} starts, its clock shows ${each.startedWall}` })
+    if (each.endedAt !== undefined)
+      lines.push({ at: each.endedAt, text: `${name} is ${each.end}${reason(each)}` })
+  }
+  const instants = [...lines.map(({ at }) => at), ...dueOf(history, taskLog)]
+  const [from, to] = [
+    Math.min(...instants),
+    Math.min(history.endedAt, Math.max(...instants) + TIMELINE_MARGIN_MS),
+  ]
+  for (const { fault, nodes, others, ...strike } of history.injectedFaults) {
+    if (strike.from > to || strike.to < from) continue
+    const whom = `${fault} ${nodes.map(each => `n${each}`).join(' ')}${others.length > 0 ? ' | ' : ''}${others.map(each => `n${each}`).join(' ')}`
+    lines.push({ at: strike.from, text: `- ${whom}` })
+    if (strike.to <= to) lines.push({ at: strike.to, text: `- ${whom} ends` })
+  }
+  for (const { at, node } of history.ends)
+    if (at >= from && at <= to) lines.push({ at, text: `- n${node} ends` })
+  for (const { at, node, boot } of history.starts)
+    if (at >= from && at <= to) lines.push({ at, text: `- n${node} starts, boot ${boot}` })
+  for (const { at, node } of history.tasks?.workerLosses ?? [])
+    if (at >= from && at <= to) lines.push({ at, text: `- n${node} loses its worker` })
+  const all = lines
+    .sort((a, b) => a.at - b.at)
+    .map(({ at, text }) => `      ${seconds(at).padStart(12)} ${text}`)
+  // Omit the middle of a long timeline, because recurring tasks have many events.
+  if (all.length > LINES_MAX) all.splice(LINES_MAX / 4, all.length - LINES_MAX, '               ...')
+  return all.join('\n')
+}
+
+const LINES_MAX = 80
+/** The timeline includes faults up to this long after the task's last event, because they may explain a missing run. */
+const TIMELINE_MARGIN_MS = 5000
+
+function dueOf(history: MeshHistory, taskLog: MeshTaskLog): number[] {
+  return taskLog.ops.flatMap(({ spec }) =>
+    spec?.schedule.kind === 'at' ? [history.tasks?.toMonotonic(spec.schedule.at) ?? 0] : [],
+  )
+}
+
+function reason({ abortReason }: Attempt): string {
+  return abortReason === undefined ? '' : `, after it was aborted: ${abortReason}`
+}

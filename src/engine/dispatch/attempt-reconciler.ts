@@ -1,0 +1,270 @@
+/**
+ * Attempt reconciliation lets a task's owner find attempts that are still running, although they were dispatched by
+ * another engine or over a lost connection. Other nodes list such attempts in their hello (detached-runs.ts). Registered
+ * clients are queried whenever an engine or a connection may have failed.
+ *
+ * Invariant: after a failure, every client with the handler must respond to a new query or time out. Until then, no
+ * attempt of that handler is declared lost, and no run that may already have started is started. Tested by
+ * test/engine/mesh/client/outliving.long.test.ts.
+ *
+ * Without clients, there are no queries and no delays.
+ */
+
+import { handlerOf } from '../../model/task/policy-text.ts'
+import type {
+  AttemptQuery,
+  AttemptReportEntry,
+  ClientAttemptState,
+  ClientRegistration,
+} from '../../model/wire/attempt-reconciliation.ts'
+import type { Clock, Timer } from '../../ports/clock.ts'
+import type { StoredRegistration } from '../store/meta.ts'
+import { DETACHED_RETENTION_MS } from './detached-runs.ts'
+import type { DueRun } from './due-run.ts'
+import type { WorkerConnection } from './worker-connection.ts'
+
+/**
+ * How long a worker has to report its attempts. A higher value delays the runs of a dead client. A lower value
+ * duplicates the runs of a slow client.
+ */
+export const ATTEMPT_REPORT_TIMEOUT_MS = 5000
+/**
+ * How long the previous engine's clients have to report after a restart. Their reconnect attempts may be 5 s apart by
+ * then.
+ */
+const RECONNECT_TIMEOUT_MS = 10_000
+/** The time allowed for the permits of resumed attempts to be counted again. */
+const PERMIT_RECOUNT_MS = 1000
+
+/** An attempt that a worker has reported, with the connection that reaches the worker. */
+export interface ReportedAttempt<R extends DueRun> {
+  readonly via: WorkerConnection<R>
+  readonly state: ClientAttemptState
+  /** Undefined if the attempt is on a node's own worker instead of a client. */
+  readonly client?: { readonly worker: string; readonly number: number }
+}
+
+interface TrackedClient<R extends DueRun> {
+  registration: ClientRegistration
+  /** Undefined if the registration was loaded from the store and the client has not reconnected. */
+  via: WorkerConnection<R> | undefined
+  /** The number of the latest query, or 0 if that query has not been sent yet. */
+  queryNumber: number
+  /** When the client responded to the latest query, in monotonic ms. Undefined until it responds. */
+  respondedAt: number | undefined
+  until: number
+}
+
+interface AttemptReconcilerParts {
+  readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
+  /** Called when clients register, unregister or change their handlers. */
+  readonly onRegistrationsChanged: (registrations: readonly StoredRegistration[]) => void
+}
+
+export class AttemptReconciler<R extends DueRun> {
+  readonly #parts: AttemptReconcilerParts
+  /** The registered clients by worker name. */
+  readonly #clients = new Map<string, TrackedClient<R>>()
+  /** The reported attempts by attempt name. */
+  readonly #reported = new Map<string, ReportedAttempt<R>>()
+  #queryCount = 0
+  #hasPendingQueries = false
+  #hasEnded = false
+  #stored = '[]'
+  /** When a client last had attempts waiting to be resumed, in monotonic ms. */
+  #lastUnclaimedAt = Number.NEGATIVE_INFINITY
+  #expiryTimer: Timer | undefined
+
+  constructor(parts: AttemptReconcilerParts) {
+    this.#parts = parts
+  }
+
+  /** True if there are no registered clients and no reported attempts. */
+  get isEmpty(): boolean {
+    return this.#clients.size + this.#reported.size === 0
+  }
+
+  /** Waits for the clients that were registered with the previous engine. */
+  expect(registrations: readonly StoredRegistration[]): void {
+    const until = this.#parts.clock.monotonic() + RECONNECT_TIMEOUT_MS
+    this.#stored = JSON.stringify(registrations)
+    for (const { worker, handlers } of registrations) {
+      const seat = { worker, handlers, session: 0 }
+      this.#clients.set(worker, {
+        registration: seat,
+        via: undefined,
+        queryNumber: 0,
+        respondedAt: undefined,
+        until,
+      })
+    }
+    if (registrations.length > 0) this.#scheduleExpiry()
+  }
+
+  /** Rebuilds the client list after connections or their registrations have changed. */
+  update(connections: Iterable<WorkerConnection<R>>): void {
+    const latest = new Map<string, readonly [ClientRegistration, WorkerConnection<R>]>()
+    for (const via of connections)
+      for (const seat of via.registrations) {
+        const session = latest.get(seat.worker)?.[0].session ?? -1
+        if (seat.session > session || (seat.session === session && via.isOpen))
+          latest.set(seat.worker, [seat, via])
+      }
+    for (const [worker, { via }] of this.#clients)
+      if (via !== undefined && !latest.has(worker)) this.#clients.delete(worker)
+    for (const [worker, [seat, via]] of latest) {
+      const known = this.#clients.get(worker)
+      if (known?.registration.left !== undefined) this.#lastUnclaimedAt = this.#parts.clock.monotonic()
+      if (known?.via === via && known.registration.session === seat.session) known.registration = seat
+      else
+        this.#clients.set(
+          worker,
+          this.#queueQuery({ registration: seat, via, queryNumber: 0, respondedAt: undefined, until: 0 }),
+        )
+    }
+    this.#saveRegistrations()
+  }
+
+  /**
+   * Queries the clients again, because a failure may have outdated their responses. If `registrations` is given,
+   * queries only those clients.
+   */
+  requery(registrations?: readonly ClientRegistration[]): void {
+    for (const [worker, tracked] of this.#clients)
+      if (tracked.via !== undefined && registrations?.some(seat => seat.worker === worker) !== false)
+        this.#queueQuery(tracked)
+  }
+
+  /** Sends the pending queries. Called at the end of each turn. */
+  flush(): void {
+    if (!this.#hasPendingQueries) return
+    this.#hasPendingQueries = false
+    const asked = new Set<string>()
+    for (const [worker, tracked] of this.#clients) {
+      if (tracked.queryNumber > 0 || tracked.via === undefined) continue
+      tracked.queryNumber = ++this.#queryCount
+      tracked.via.queryAttempts({ asker: '', worker, number: tracked.queryNumber })
+      asked.add(worker)
+    }
+    for (const [name, { client }] of this.#reported)
+      if (asked.has(client?.worker ?? '')) this.#reported.delete(name)
+  }
+
+  /**
+   * Records a client's response. Returns false if the response is to an outdated query or came over an outdated
+   * connection.
+   */
+  recordResponse(
+    via: WorkerConnection<R>,
+    { worker, number }: AttemptQuery,
+    attempts: readonly AttemptReportEntry[],
+  ): boolean {
+    const tracked = this.#clients.get(worker)
+    if (tracked?.via !== via || tracked.queryNumber !== number) return false
+    tracked.respondedAt = this.#parts.clock.monotonic()
+    for (const [name, number, state] of attempts) {
+      if (state === 'held' || state === 'left') this.#lastUnclaimedAt = tracked.respondedAt
+      if (state !== 'returned' || !this.#reported.has(name))
+        this.#reported.set(name, { via, state, client: { worker, number } })
+    }
+    if (attempts.length > 0) this.#scheduleExpiry()
+    return true
+  }
+
+  /** Records attempts that another node's workers are running. */
+  recordNodeAttempts(via: WorkerConnection<R>, names: Iterable<string>): void {
+    for (const name of names) this.#reported.set(name, { via, state: 'left' })
+    this.#scheduleExpiry()
+  }
+
+  /**
+   * Removes and returns the report of an attempt. A `returned` report may describe an earlier invocation with the same
+   * name, so it counts only when no further reports are expected (`isLast`).
+   */
+  take(name: string, isLast: boolean): ReportedAttempt<R> | undefined {
+    const offer = this.#reported.get(name)
+    if (offer?.state === 'returned' && !isLast) return undefined
+    this.#reported.delete(name)
+    return offer
+  }
+
+  /** Returns true if a client with this handler has yet to report its attempts. */
+  awaits(name: string): boolean {
+    const now = this.#parts.clock.monotonic()
+    let isAwaited = false
+    for (const tracked of this.#clients.values()) {
+      if (!tracked.registration.handlers.includes(name)) continue
+      // The client's earlier response has expired, so query it again.
+      if (tracked.respondedAt !== undefined && now - tracked.respondedAt >= DETACHED_RETENTION_MS)
+        this.#queueQuery(tracked)
+      if (tracked.respondedAt === undefined && now < tracked.until) isAwaited = true
+    }
+    return isAwaited
+  }
+
+  haveResponded(registrations: readonly ClientRegistration[]): boolean {
+    return registrations.every(({ worker }) => this.#clients.get(worker)?.respondedAt !== undefined)
+  }
+
+  /** Returns true if a client may be running attempts of the handler for which no engine holds a permit. */
+  mayHaveUntrackedAttempts(handler: string): boolean {
+    const now = this.#parts.clock.monotonic()
+    for (const { registration: seat, respondedAt: answeredAt, until } of this.#clients.values()) {
+      if (!seat.handlers.includes(handler)) continue
+      if (now < this.#lastUnclaimedAt + PERMIT_RECOUNT_MS || (answeredAt === undefined && now < until))
+        return true
+      if (seat.left?.some(name => handlerOf(name) === handler) === true) return true
+    }
+    return false
+  }
+
+  /** True if a client may be running attempts of any handler that no engine is tracking. */
+  get mayHaveAnyUntrackedAttempts(): boolean {
+    return [...this.#clients.values()].some(
+      ({ registration: seat }) =>
+        (seat.left?.length ?? 0) > 0 || seat.handlers.some(name => this.mayHaveUntrackedAttempts(name)),
+    )
+  }
+
+  /**
+   * Called at shutdown. If no attempts remain on clients, clears the stored registrations so that the next engine does
+   * not wait.
+   */
+  end(isAnyLeft: boolean): void {
+    if (!isAnyLeft && this.#stored !== '[]') this.#parts.onRegistrationsChanged([])
+    this.#hasEnded = true
+  }
+
+  stop(): void {
+    this.#expiryTimer?.cancel()
+  }
+
+  #queueQuery(tracked: TrackedClient<R>): TrackedClient<R> {
+    tracked.queryNumber = 0
+    tracked.respondedAt = undefined
+    tracked.until = this.#parts.clock.monotonic() + ATTEMPT_REPORT_TIMEOUT_MS
+    this.#hasPendingQueries = true
+    return tracked
+  }
+
+  #saveRegistrations(): void {
+    const registrations = [...this.#clients.values()].map(({ registration: { worker, handlers } }) => ({
+      worker,
+      handlers,
+    }))
+    const text = JSON.stringify(registrations)
+    if (text === this.#stored || this.#hasEnded) return
+    this.#stored = text
+    this.#parts.onRegistrationsChanged(registrations)
+  }
+
+  /** Schedules the reports to expire, because workers abandon attempts that no engine reclaims. */
+  #scheduleExpiry(): void {
+    this.#expiryTimer?.cancel()
+    this.#expiryTimer = this.#parts.clock.setTimer(DETACHED_RETENTION_MS, () => {
+      this.#reported.clear()
+      for (const [worker, { via }] of this.#clients) if (via === undefined) this.#clients.delete(worker)
+      this.#saveRegistrations()
+    })
+  }
+}

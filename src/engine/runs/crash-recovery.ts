@@ -1,0 +1,353 @@
+/**
+ * Crash recovery for runs that may have been executing when a process died. A handler that crashes its process must not
+ * crash one node after another, and the innocent runs beside it must still complete. Suspect runs therefore commit
+ * their start before the handler is invoked, and start one at a time (quarantine.ts). A run whose process crashes again
+ * fails as poison.
+ *
+ * In a mesh, a quarantined attempt starts in two steps. Its start is committed first, which can be slow, and a crash
+ * during that wait says nothing about the handler. The mark that blames the run for the next crash is written
+ * afterwards, immediately before the run goes to its worker.
+ *
+ * Every run is checked before it is offered, but only suspects wait at this gate. The gate also obtains the claim of a
+ * strict suspect.
+ */
+
+import { NEVER, NO_BYTES, NOT_YET } from '../../model/task/record.ts'
+import type { RunState } from '../../model/task/states.ts'
+import { setPaused, startAttempt } from '../../model/task/transitions.ts'
+import { bareOutcome, type OutcomeMessage } from '../../model/wire/worker-protocol.ts'
+import { DETACHED_RETENTION_MS } from '../dispatch/detached-runs.ts'
+import type { GateDecision, RunGate } from '../dispatch/due-run.ts'
+import type { RecordedEvent } from '../events/event-types.ts'
+import type { EventReader } from '../events/events.ts'
+import { CommitWait } from './commit-log.ts'
+import type { EngineContext } from './context.ts'
+import {
+  markAsPoison,
+  quarantineMs,
+  setCrashMark,
+  wasDisconnected,
+  wasLost,
+  wasLostInQuarantine,
+} from './crash-marks.ts'
+import type { Lifecycle } from './lifecycle.ts'
+import type { LiveRecord, LiveRun } from './live-run.ts'
+import { Quarantine } from './quarantine.ts'
+import type { RecordCache } from './record-cache.ts'
+
+export interface RecoveryParts extends EngineContext {
+  readonly lifecycle: Lifecycle
+  /** Returns true if another live node receives the range's changes. */
+  readonly hasLivePeer: (range: number) => boolean
+  /** Returns the ranges that a member owns. During a `member` event, the result still reflects the previous view. */
+  readonly ownedBy: (store: string) => readonly number[]
+  readonly recordCache: RecordCache
+}
+
+/**
+ * Maximum runs that wait in quarantine only because they may have started. Further runs start as soon as their start is
+ * committed. A higher value delays more tasks after a busy process crashes. A lower value may miss the poison run.
+ */
+const UNCONFIRMED_SUSPECTS_MAX = 100
+
+/**
+ * From this attempt on, the crash mark is committed together with the start. This stops a handler that repeatedly kills its process before
+ * an unacknowledged mark has left the node.
+ */
+const COMMITTED_MARK_ATTEMPT = 4
+
+/** Event loop iterations that the network adapter gets to write a crash mark to its sockets. */
+const SEND_ITERATIONS = 3
+
+export class Recovery implements RunGate<LiveRun> {
+  readonly possibleStarts: PossibleStarts
+  readonly #parts: RecoveryParts
+  readonly #quarantine: Quarantine
+  readonly #commitWait: CommitWait
+  /** The longest that each run may have been running when its process died. */
+  readonly #ranMs = new WeakMap<LiveRun, number>()
+  /** Runs whose lost attempt does not count against them, for example because only a connection failed. */
+  readonly #excused = new WeakSet<LiveRun>()
+  /** Runs for a worker on another machine. They may never arrive and cannot kill this process, so their mark waits for the worker's report. */
+  readonly #blamedOnEntry = new WeakSet<LiveRun>()
+  /** The run that is blamed if the process dies now. */
+  #suspect: LiveRun | undefined
+  #isClosing = false
+
+  constructor(parts: RecoveryParts) {
+    this.#parts = parts
+    this.possibleStarts = new PossibleStarts(parts.now, parts.ownedBy)
+    parts.events.subscribe(this.possibleStarts)
+    this.#commitWait = new CommitWait(parts)
+    this.#quarantine = new Quarantine({
+      clock: parts.clock,
+      claim: (run, done) => this.#claim(run, done),
+      committed: (record, done) => this.#commitWait.afterCommit(record, done),
+      cleared: run => this.#clear(run),
+      requestTurnEnd: parts.requestTurnEnd,
+    })
+  }
+
+  /** Chooses the run's crash precaution before the run is offered. Returns false if the run must not start. */
+  prepare(run: LiveRun): boolean {
+    // Fast path: almost no run has been involved in a crash.
+    if (run.body.length === 0 && run.fence === 0 && run.precaution === 'none' && this.possibleStarts.isEmpty)
+      return true
+    if (wasLostInQuarantine(run)) {
+      // Deferred, because the caller is still changing the record.
+      this.#parts.clock.defer(() => this.#failAsPoison(run))
+      return false
+    }
+    if (wasLost(run)) {
+      run.precaution = 'alone'
+      if (run.startedAt > 0) this.#ranMs.set(run, this.#parts.now() - run.startedAt)
+    } else if (this.possibleStarts.mayHaveBegun(run)) run.precaution = 'alone'
+    else {
+      run.precaution = 'none'
+      setCrashMark(run, false)
+    }
+    return true
+  }
+
+  appliesTo(run: LiveRun): boolean {
+    return run.precaution !== 'none'
+  }
+
+  enter(run: LiveRun, done: (mayStart: GateDecision) => void, isRemote = false): void {
+    if (isRemote) this.#blamedOnEntry.add(run)
+    else this.#blamedOnEntry.delete(run)
+    if (run.precaution === 'alone' && this.#quarantine.waiting >= UNCONFIRMED_SUSPECTS_MAX && !wasLost(run))
+      run.precaution = 'written'
+    if (run.precaution === 'alone') this.#quarantine.enter(run, quarantineMs(this.#ranMs.get(run) ?? 0), done)
+    else this.#claim(run, done)
+  }
+
+  /**
+   * Records that a lost attempt is no evidence of a crash. The run is still quarantined, but its next attempt gets no
+   * crash mark.
+   */
+  excuseLoss(run: LiveRun): void {
+    setCrashMark(run, false)
+    this.#excused.add(run)
+  }
+
+  onHandlerStarted(run: LiveRun): void {
+    this.#quarantine.onHandlerStarted(run)
+    if (!this.#blamedOnEntry.delete(run) || run.isFenced || !this.#mayBlame(run)) return
+    this.#blame(run)
+    this.#write(run)
+  }
+
+  /** Releases the run from quarantine. The end of its attempt is journaled by the end of the turn. */
+  leave(run: LiveRun): void {
+    if (this.#suspect === run) this.#suspect = undefined
+    this.#quarantine.release(run)
+  }
+
+  /**
+   * Adopts a task again after a gate has rejected its run. Another node may have changed the run while it waited, and a
+   * retry scheduled by that node would otherwise never start.
+   */
+  onRejected({ record }: LiveRun): void {
+    // Deferred, because the gate may still journal a change to the run.
+    this.#parts.clock.defer(() => {
+      if (!record.gone) this.#parts.lifecycle.adopt(record)
+    })
+  }
+
+  /** Called at shutdown. No further quarantined run starts, and no run is blamed for the exit. */
+  pause(): void {
+    this.#isClosing = true
+    this.#quarantine.pause()
+    const run = this.#suspect
+    if (run?.state !== 'running' || !this.#mayWrite(run)) return
+    setCrashMark(run, false)
+    this.#write(run)
+  }
+
+  stop(): void {
+    this.#quarantine.stop()
+    this.#commitWait.stop()
+  }
+
+  #claim(run: LiveRun, done: (mayStart: boolean) => void): void {
+    const { lifecycle } = this.#parts
+    const { record, handle } = run
+    const isWanted = (state: RunState): boolean => run.handle === handle && run.state === state
+    // Another node may have started the run or taken ownership in the meantime.
+    if (!isWanted('queued') || record.gone || !this.#owns(record)) return done(false)
+    if (run.isFenced) return lifecycle.claimGate.enter(run, done)
+    const respond = (): void => {
+      done(isWanted('running'))
+      // The run was withdrawn before its handler was invoked, so the journaled start must be reverted.
+      const isUnused = run.state === 'running' && run.place === 'idle' && !record.gone
+      if (isUnused) lifecycle.attempts.outcome(run, bareOutcome(0, 'unstarted'))
+    }
+    const counts = run.precaution === 'alone' && !this.#excused.delete(run) && !wasDisconnected(run)
+    if (!counts) this.#blamedOnEntry.delete(run)
+    const isSuspect = counts && !this.#blamedOnEntry.has(run)
+    startAttempt(run, this.#parts.now())
+    run.journaledAttempts = run.attempt
+    // On a standalone node the commit is one sync, which a separate mark would need too.
+    const isStandalone = !this.#parts.ownership().isShared
+    const isMarkCommitted = isSuspect && (isStandalone || run.roundAttempts >= COMMITTED_MARK_ATTEMPT)
+    if (isMarkCommitted) this.#blame(run)
+    else setCrashMark(run, false)
+    this.#write(run)
+    this.#commitWait.afterCommit(record, () => {
+      const mayMark = isWanted('running') && this.#mayBlame(run)
+      if (!isSuspect || isMarkCommitted || !mayMark) return respond()
+      this.#blame(run)
+      this.#write(run)
+      this.#afterMarkSent(record, respond)
+    })
+  }
+
+  #mayBlame(run: LiveRun): boolean {
+    const { record } = run
+    return (
+      !record.gone && this.#owns(record) && !this.#isClosing && !this.#parts.lifecycle.writer.isOutranked(run)
+    )
+  }
+
+  #blame(run: LiveRun): void {
+    this.#suspect = run
+    setCrashMark(run, true)
+  }
+
+  /** Calls back as soon as the crash mark outlives this process. Any longer wait is time in which an unrelated crash blames the run. */
+  #afterMarkSent(record: LiveRecord, done: () => void): void {
+    const { clock, hasLivePeer, requestTurnEnd, store } = this.#parts
+    const deferred = (left: number): void => (left === 0 ? done() : clock.defer(() => deferred(left - 1)))
+    requestTurnEnd()
+    if (hasLivePeer(record.range)) deferred(SEND_ITERATIONS)
+    else store.afterSync(done)
+  }
+
+  #owns(record: LiveRecord): boolean {
+    return this.#parts.ownership().ownsTask(record)
+  }
+
+  /** Clears the suspicion from a run whose handler did not crash the process. The caller journals the run. */
+  clearSuspicion(run: LiveRun): void {
+    run.precaution = 'none'
+    run.body = NO_BYTES
+    setCrashMark(run, false)
+  }
+
+  #clear(run: LiveRun): void {
+    // If a concurrent attempt has won the merge, the stored crash mark belongs to that attempt.
+    if (this.#parts.lifecycle.writer.isOutranked(run)) return
+    this.clearSuspicion(run)
+    if (this.#mayWrite(run)) this.#write(run)
+  }
+
+  /** A former owner still writes the state of an at-least-once attempt that it dispatched. */
+  #mayWrite({ record, place, isFenced }: LiveRun): boolean {
+    return !record.gone && (this.#owns(record) || (place === 'sent' && !isFenced))
+  }
+
+  #write(run: LiveRun): void {
+    const { store } = this.#parts
+    store.updated(run.record, { times: true, runs: [run] })
+    store.journal.syncNext()
+  }
+
+  /**
+   * Fails a run that has crashed two processes. A recurring task is also paused, because its next run would crash
+   * another.
+   */
+  #failAsPoison(run: LiveRun): void {
+    const { hlc, lifecycle, now, recordCache, store } = this.#parts
+    const { record } = run
+    const isOpen = run.state === 'queued' && run.place === 'idle' && record.isOpen(run)
+    if (!isOpen || record.gone || !this.#owns(record)) return
+    run.state = 'running'
+    const outcome: OutcomeMessage = {
+      ...bareOutcome(0, 'lost'),
+      kind: 'fatal',
+      startedAt: run.startedAt,
+      endedAt: now(),
+      body: markAsPoison(run, lifecycle.runId(run)),
+    }
+    lifecycle.attempts.outcome(run, outcome)
+    if (record.gone || record.paused || record.nextAt === NEVER) return
+    store.updated(record, setPaused(record, true, record.next, hlc(), store.actorOf(record)))
+    recordCache.rearm(record)
+  }
+}
+
+// --- Possible starts. An attempt's start is journaled a few ms late, so a run that crashes its process immediately
+// leaves no trace. The next owner therefore treats every run that was due before the crash as a suspect.
+
+/** A range acquired within this time after a member became unreachable may have belonged to that member. */
+const CRASH_TAKEOVER_WINDOW_MS = 60_000
+
+export class PossibleStarts implements EventReader {
+  readonly #now: () => number
+  /** After an unclean shutdown of this node, runs in any range that were due up to this time may have started. */
+  #uncleanAt = NOT_YET
+  /** When each range was acquired, for ranges that may have come from a crashed node. */
+  readonly #ranges = new Map<number, number>()
+  readonly #live = new Set<string>()
+  #diedAt = NOT_YET
+  readonly #ownedBy: RecoveryParts['ownedBy']
+  /**
+   * When each range's owner became unreachable. A node that shuts down hands its ranges over first, so it leaves no
+   * entry.
+   */
+  readonly #ownerLostAt = new Map<number, number>()
+
+  /** `now` returns epoch ms. */
+  constructor(now: () => number, ownedBy: RecoveryParts['ownedBy']) {
+    this.#ownedBy = ownedBy
+    this.#now = now
+  }
+
+  /** Records that the previous process did not shut down cleanly. `now` is the start time of this process. */
+  recordUncleanShutdown(now: number): void {
+    this.#uncleanAt = now
+  }
+
+  read(event: RecordedEvent): void {
+    if (event.type !== 'member') return
+    if (event.state === 'live') this.#live.add(event.store)
+    else if (this.#live.delete(event.store)) {
+      this.#diedAt = this.#now()
+      for (const range of this.#ownedBy(event.store)) this.#ownerLostAt.set(range, this.#diedAt)
+    }
+  }
+
+  /** Called when this node acquires a range. */
+  acquired(range: number): void {
+    const now = this.#now()
+    if (now - this.#diedAt < CRASH_TAKEOVER_WINDOW_MS) this.#ranges.set(range, now)
+  }
+
+  /** True if this node has taken nothing over from a crashed process. */
+  get isEmpty(): boolean {
+    return this.#uncleanAt === NOT_YET && this.#ranges.size === 0
+  }
+
+  /**
+   * Returns true if the run was due when its range was taken over after a crash, and a client may still retain the
+   * attempt.
+   */
+  isRecent(run: LiveRun): boolean {
+    const until = Math.max(this.#uncleanAt, this.#ranges.get(run.record.range) ?? NOT_YET)
+    return run.instant <= until && this.#now() - until < DETACHED_RETENTION_MS
+  }
+
+  /**
+   * Returns true if the run was due before the crash was detected. A run that became due during the takeover cannot
+   * have caused the crash.
+   */
+  mayHaveBegun(run: LiveRun): boolean {
+    const acquiredAt = this.#ranges.get(run.record.range) ?? NOT_YET
+    const lostAt = this.#ownerLostAt.get(run.record.range) ?? NOT_YET
+    const until = Math.max(this.#uncleanAt, Math.min(acquiredAt, lostAt))
+    if (until === NOT_YET || run.returned > 0) return false
+    const { policy, madeAt } = run.record.definition
+    return Math.max(policy.backfill === undefined ? run.instant : madeAt, run.retryAt) <= until
+  }
+}

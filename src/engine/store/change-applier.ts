@@ -1,0 +1,329 @@
+/**
+ * Applies changes and copied records to the task records, the recent results and the request log. Both replay and the
+ * running store use this code. Journaling is the caller's job.
+ */
+
+import { type Change, changeTimeOf } from '../../model/task/change.ts'
+import type { Definition } from '../../model/task/definition.ts'
+import { requestNumberOf } from '../../model/task/derived-ids.ts'
+import { applyChange, hasEnded, mergeRecords } from '../../model/task/merge.ts'
+import { type Conflict, conflictWithChange, conflictWithReplica } from '../../model/task/overridden.ts'
+import { isStrict } from '../../model/task/policy.ts'
+import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
+import { isRunEnd } from '../../model/task/states.ts'
+import { displaces, takesPrecedence } from '../../model/task/strict-precedence.ts'
+import type { Actors } from '../../model/task/versions.ts'
+import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
+import type { VersionVector } from '../../protocols/replication/version-vector.ts'
+import type { RecentResults } from './history/recent-results.ts'
+import type { Memtable, UnflushedRecords } from './memtable.ts'
+import { decodeCopy, encodeCopy } from './record-codec.ts'
+import type { RequestDot, Requests } from './request-log.ts'
+import { SupersededGenerations } from './superseded.ts'
+
+/**
+ * The maximum number of finished runs that a record retains until all replicas have them. A higher limit recognizes
+ * late changes for longer, but makes records larger.
+ */
+export const ENDED_RUNS_MAX = 100
+
+/** The memory for displaced records. Beyond this size the oldest record is forgotten. */
+const DISPLACED_BYTES_MAX = 8 * 1024 * 1024
+
+interface ChangeApplierParts<R extends Run> {
+  readonly memory: Memtable<R>
+  readonly unflushed: UnflushedRecords<R>
+  readonly history: RecentResults
+  readonly requests: Requests
+  readonly actors: Actors
+  readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
+}
+
+/** The result of applying a change or a copied record. */
+export interface Applied<R extends Run> {
+  /** The resulting record, which may be finished (`gone`). Undefined if nothing changed. */
+  readonly record: TaskRecord<R> | undefined
+  /** The record that `record` replaced, if any. */
+  readonly before?: TaskRecord<R> | undefined
+  /** The runs that are newly finished on this replica. */
+  readonly ended: readonly R[]
+  /**
+   * Runs that were unfinished here and are no longer in the record. They finished elsewhere, and their outcomes were
+   * pruned.
+   */
+  readonly forgotten: readonly R[]
+  /** The change or copy belongs to the generation `loser`, and was ignored because this store has a greater generation. */
+  readonly ignored?: { readonly loser: TaskRecord<R>; readonly winner: TaskRecord<R> } | undefined
+  /** A run that was opened here without a write now has a state from another version, whose times the merge has discarded. */
+  readonly hasUnwrittenTimes?: boolean
+  readonly conflict?: Conflict | undefined
+  readonly copy?: CopyVectors | undefined
+}
+
+const NONE: readonly never[] = Object.freeze([])
+const NOTHING: Applied<never> = Object.freeze({ record: undefined, ended: NONE, forgotten: NONE })
+
+export class ChangeApplier<R extends Run> {
+  readonly #parts: ChangeApplierParts<R>
+  readonly #superseded = new SupersededGenerations<R>()
+  /**
+   * Ranges whose replicas may differ at equal version vectors. Another store has repeated the creation of a task whose record is gone
+   * here, or a strict task has taken precedence here and may have ended first elsewhere.
+   */
+  readonly recreated = new Set<number>()
+  /** By id: copies of at-least-once records that the creation of a strict task has displaced. */
+  readonly #displaced = new Map<string, { readonly strictLife: number; readonly bytes: Uint8Array }>()
+  #displacedBytes = 0
+
+  constructor(parts: ChangeApplierParts<R>) {
+    this.#parts = parts
+  }
+
+  /** Applies a change from any actor. If the task has a record, it must already be in memory. */
+  change(range: number, actor: number, n: number, change: Change, now: number): Applied<R> {
+    const { memory, makeRun, actors, requests } = this.#parts
+    const base = memory.find(range, change.id)
+    const isOutbox = memory.isOutbox(range, change.id)
+    if (base === undefined && change.definition !== undefined)
+      this.#noteRecreated(change.definition, isOutbox, { range, actor })
+    recordRequests(requests, change, { range, actor, n }, isOutbox, now)
+    const alreadyEnded = endedRunsOf(base)
+    const unwritten = unwrittenRunsOf(base)
+    const options = { actor, n, range, makeRun, compareActors: actors.compare }
+    if (base !== undefined && !isOutbox && takesPrecedence(base, change)) {
+      this.recreated.add(range)
+      return NOTHING
+    }
+    const isDisplaced = base !== undefined && !isOutbox && displaces(change, base)
+    if (isDisplaced) this.#displace(base, change.life)
+    else if (base !== undefined && change.life < base.life && !base.gone) {
+      const loser = this.#superseded.apply(change, base, options, now)
+      return { ...NOTHING, ignored: loser && { loser, winner: base } }
+    }
+    const conflict = base && conflictWithChange(base, change)
+    const merged = applyChange(isDisplaced ? undefined : base, change, options)
+    if (merged.kind === 'none') return NOTHING
+    const { record } = merged
+    const before = this.#insert(base, record)
+    if (!record.outbox) retainFinishedRuns(this.#parts.history, record, change, actor, n, record !== base)
+    const ended = this.#collectEndedRuns(record, alreadyEnded)
+    const hasUnwrittenTimes = unwritten.some(isWrittenInOtherVersion)
+    return { record, before, ended, forgotten: NONE, conflict, hasUnwrittenTimes }
+  }
+
+  #displace(record: TaskRecord<R>, strictLife: number): void {
+    this.recreated.add(record.range)
+    if (record.gone) return
+    this.#forgetDisplaced(record.id)
+    const bytes = encodeCopy(record, this.#parts.actors)
+    this.#displaced.set(record.id, { strictLife, bytes })
+    this.#displacedBytes += bytes.length
+    for (const id of this.#displaced.keys()) {
+      if (this.#displacedBytes <= DISPLACED_BYTES_MAX) break
+      this.#forgetDisplaced(id)
+    }
+  }
+
+  #forgetDisplaced(id: string): void {
+    this.#displacedBytes -= this.#displaced.get(id)?.bytes.length ?? 0
+    this.#displaced.delete(id)
+  }
+
+  /** To be called after `change`. Restores a displaced record if the change shows that the strict task had ended before its creation. */
+  reinstate(range: number, change: Change): Applied<R> | undefined {
+    const displaced = this.#displaced.size === 0 ? undefined : this.#displaced.get(change.id)
+    if (displaced?.strictLife !== change.life || !change.dropped) return undefined
+    this.#forgetDisplaced(change.id)
+    const record = decodeCopy<R>(displaced.bytes, range, this.#parts.makeRun, this.#parts.actors)
+    const endedAt = changeTimeOf(change)
+    return endedAt > 0 && endedAt <= record.life ? this.record(record, undefined) : undefined
+  }
+
+  /**
+   * True if the strict `record` wins against the greater generation `other`. `seen`: the version vector of the store that has `other`.
+   * If that store has seen the strict task, the task has finished and `record` is only a stale copy.
+   */
+  prefers(record: TaskRecord<R>, other: TaskRecord<R>, seen: VersionVector | undefined): boolean {
+    const { range, id, actor, definedN: n } = record
+    if (!takesPrecedence(record, other) || this.#parts.memory.isOutbox(range, id)) return false
+    if (seen?.coversAll(n === 0 ? record.dots : [{ actor, n }]) === true) return false
+    this.recreated.add(range)
+    return true
+  }
+
+  /** Merges a copied record into the local record, if there is one. `seen` is this store's version vector. */
+  record(other: TaskRecord<R>, seen: VersionVector | undefined): Applied<R> {
+    const { memory, makeRun, actors, requests, history } = this.#parts
+    const { range, id } = other
+    const { definition } = other
+    const creationDot = other.dots.find(({ actor }) => actor === other.actor)
+    const base = memory.find(range, id)
+    // Record the request now. The request log arrives only with the copy's last chunk, and a retry would look new until
+    // then.
+    if (creationDot !== undefined) {
+      const isOutbox = memory.isOutbox(range, id)
+      if (base === undefined) this.#noteRecreated(definition, isOutbox, { range, ...creationDot })
+      const number = requestNumberOf(definition, isOutbox)
+      requests.learn(definition.caller, number, definition.madeAt, undefined, { range, ...creationDot })
+    }
+    const alreadyEnded = endedRunsOf(base)
+    const unwritten = unwrittenRunsOf(base)
+    const conflict = base && conflictWithReplica(base, other)
+    const open = base?.runs.filter(run => !isRunEnd(run.state)) ?? NONE
+    const record =
+      base === undefined || this.prefers(other, base, seen)
+        ? other
+        : mergeRecords(base, other, { makeRun, compareActors: actors.compare })
+    const before = this.#insert(base, record)
+    const forgotten = record === base ? open.filter(run => !record.runs.includes(run)) : NONE
+    const ended = this.#collectEndedRuns(record, alreadyEnded)
+    if (!record.outbox) {
+      if (before !== undefined) history.remove(id)
+      const last = hasEnded(record) || (record.nextAt === NEVER && !record.hasOpenRun)
+      for (const run of ended) history.add(record, run, last && run === record.runs.at(-1), true)
+    }
+    const ignored = other.life < record.life ? { loser: other, winner: record } : undefined
+    const hasUnwrittenTimes = unwritten.some(isWrittenInOtherVersion)
+    return { record, before, ended, forgotten, ignored, conflict, hasUnwrittenTimes }
+  }
+
+  #noteRecreated(
+    definition: Definition,
+    isOutbox: boolean,
+    { range, actor }: Pick<RequestDot, 'range' | 'actor'>,
+  ): void {
+    const before = this.#parts.requests.peek(definition.caller, requestNumberOf(definition, isOutbox))?.dot
+    if (before !== undefined && before.range === range && before.actor !== actor) this.recreated.add(range)
+  }
+
+  /** Drops a record. If it is in the index, the flush of `segment` deletes it there. */
+  drop(record: TaskRecord<R>, segment: number): void {
+    const { memory, unflushed: unspilled, history } = this.#parts
+    if (record.kept.length > 0) history.removeRecurring(record)
+    if (record.definition.recurring) history.runHistory?.successes.forget(record)
+    memory.remove(record)
+    unspilled.remove(record)
+    record.gone = true
+    if (Number.isNaN(record.indexedDue)) return
+    record.segment = segment
+    memory.tombstones.set(memory.keyOf(record), record)
+  }
+
+  /** Drops a range's records from memory and returns the live ones. The caller deletes them from the index. */
+  deleteRange(range: number): TaskRecord<R>[] {
+    const { memory, unflushed: unspilled, history } = this.#parts
+    const records = memory.range(range)
+    const live = records?.live.values() ?? []
+    for (const record of [...live, ...(records?.ended.values() ?? [])]) {
+      memory.remove(record)
+      unspilled.remove(record)
+      record.gone = true
+    }
+    for (const [key, record] of memory.tombstones) if (record.range === range) memory.tombstones.delete(key)
+    history.removeRange(range)
+    return live
+  }
+
+  /** Inserts a locally created record, and returns the record that it replaces, if any. */
+  replace(record: TaskRecord<R>): TaskRecord<R> | undefined {
+    return this.#insert(this.#parts.memory.find(record.range, record.id), record)
+  }
+
+  #insert(base: TaskRecord<R> | undefined, record: TaskRecord<R>): TaskRecord<R> | undefined {
+    const { memory, unflushed: unspilled } = this.#parts
+    if (base !== undefined && base !== record) {
+      // Keep any tombstone. Otherwise crash recovery could build on a dropped record of the same generation.
+      record.indexedDue = base.indexedDue
+      memory.remove(base)
+      unspilled.remove(base)
+      base.gone = true
+    }
+    memory.put(record)
+    return record === base ? undefined : base
+  }
+
+  #collectEndedRuns(record: TaskRecord<R>, alreadyEnded: readonly R[]): readonly R[] {
+    const { memory, history } = this.#parts
+    if (record.gone) history.keepEarlierRuns(record)
+    // Runs keep their order, so a finished run is almost always the next entry of `alreadyEnded`.
+    let next = 0
+    const isEnded = (run: R): boolean => {
+      if (!isRunEnd(run.state)) return false
+      if (alreadyEnded[next] !== run) return !alreadyEnded.includes(run)
+      next++
+      return false
+    }
+    const ended = record.runs.length === 0 ? NONE : record.runs.filter(isEnded)
+    record.pruneOldest(ENDED_RUNS_MAX)
+    memory.markPrunable(record)
+    return ended
+  }
+}
+
+function endedRunsOf<R extends Run>(record: TaskRecord<R> | undefined): readonly R[] {
+  return record === undefined || record.runs.length === 0
+    ? NONE
+    : record.runs.filter(run => isRunEnd(run.state))
+}
+
+function unwrittenRunsOf<R extends Run>(record: TaskRecord<R> | undefined): readonly R[] {
+  return record?.runs.some(isUnwritten) === true ? record.runs.filter(isUnwritten) : NONE
+}
+
+function isUnwritten({ n }: Run): boolean {
+  return n === 0
+}
+
+function isWrittenInOtherVersion({ n, version }: Run): boolean {
+  return n > 0 && version !== undefined
+}
+
+/** Adds the requests that a change executed to the request log. */
+export function recordRequests(
+  requests: Requests,
+  change: Change,
+  dot: RequestDot,
+  isOutbox: boolean,
+  now: number,
+): void {
+  if (change.definition !== undefined) {
+    const { caller, madeAt } = change.definition
+    requests.learn(caller, requestNumberOf(change.definition, isOutbox), madeAt, undefined, dot)
+  }
+  if (change.request !== undefined) {
+    const { caller, n, answer } = change.request
+    requests.learn(caller, n, now, answer, dot)
+  }
+}
+
+/** The id cannot have ended runs yet. Searching for them would force the history to index all recent results. */
+function isCreatedOnce({ definition, firstLife }: TaskRecord): boolean {
+  return firstLife && definition.isGenerated && isStrict(definition.policy)
+}
+
+/** Adds a change's finished runs to the recent results. */
+export function retainFinishedRuns(
+  history: RecentResults,
+  record: TaskRecord,
+  change: Change,
+  actor: number,
+  n: number,
+  isNew: boolean,
+): void {
+  // A new generation of an ID discards the results of the previous generation.
+  if (change.definition !== undefined && isNew && !isCreatedOnce(record)) history.remove(record.id)
+  // A drop without a run means that a dead task was deleted or a key was released.
+  if (change.dropped && change.runs.length === 0) history.remove(record.id)
+  const isTaskFinished = change.dropped || (record.nextAt === NEVER && !record.hasOpenRun)
+  for (const run of change.runs) {
+    const { instant, manual } = run
+    const now = record.runs.find(each => each.instant === instant && each.manual === manual)
+    if (now === undefined || now.actor !== actor || now.n !== n) continue
+    if (run.state === 'queued') history.remove(record.id)
+    // The run history uses the actor to identify the node that wrote the outcome.
+    run.actor = actor
+    // A change carries only the new steps, and a retry of a failed run needs all of them.
+    if (run.state === 'failed' || run.state === 'unknown') run.steps = now.steps
+    if (isRunEnd(run.state)) history.add(record, run, isTaskFinished && run === change.runs.at(-1))
+  }
+}

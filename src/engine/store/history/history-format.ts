@@ -1,0 +1,295 @@
+/**
+ * The storage format of the run history (run-history.ts). An entry can outlive its task by days, so it includes the
+ * task's definition without the payload.
+ *
+ * All keys start with `h`. `<class>` is a retention class, and `<start>` is the prefix of a process's start ID.
+ *
+ * - `h r <class> <end> <range> <instant> <id>`: the run. Keys sort newest first, so pages are read sequentially.
+ * - `h t <range> <id> 0 <end> <instant>`: the run's class. This is the index by task, newest first.
+ * - `h n <instant> <range> <id> 0 <start>`: the attempt notes that one process wrote (attempt-notes.ts).
+ * - `h c <hour> <range>`: hourly counts by handler (run-counts.ts).
+ * - `h b <start>`: the node of that process.
+ * - `h l <range> <id>`: the last success of a recurring task (last-successes.ts).
+ * - `h v`, `h s`: the ownership history (ownership-history.ts).
+ * - `h w`: copied ranges whose history has not been fetched yet (history-transfer.ts).
+ * - `h m`: the size of each class, and the last journal blob that was counted.
+ *
+ * A run's value is: u8 format, 4 bytes `<start>` of the process that wrote the outcome, and lenBytes of a finished run
+ * (ended-run.ts), which has its own checksum.
+ */
+
+import { ByteReader, ByteWriter, CorruptBytes, getF64, putF64 } from '../../../lib/bytes.ts'
+import { Run } from '../../../model/task/record.ts'
+import type { RunState } from '../../../model/task/states.ts'
+import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
+import { decodeEnded, type EndedRun, writeEndedRun } from './ended-run.ts'
+
+const H = 0x68
+const R = 0x72
+const T = 0x74
+const N = 0x6e
+const C = 0x63
+const B = 0x62
+const M = 0x6d
+
+const FORMAT = 1
+const ENTRY_BYTES_MAX = 1024 * 1024
+/** The run history omits results that are larger than this. */
+const HISTORY_RESULT_BYTES_MAX = 4096
+
+/** A run's sort position in the history: newest first, then by range, occurrence and task ID. */
+export interface HistoryPosition {
+  readonly endedAt: number
+  readonly range: number
+  readonly instant: number
+  readonly id: string
+}
+
+export interface HistoryRun {
+  readonly ended: EndedRun
+  /** The start ID prefix of the process that wrote the outcome. It identifies the node and its attempt notes. */
+  readonly start: Uint8Array
+  /** The retention class, as encoded by `classOf`. */
+  readonly kind: number
+  readonly value: Uint8Array
+}
+
+/** Whether the state counts as a failure. Failures are retained longest. */
+export function isFailure(state: RunState): boolean {
+  return state === 'failed' || state === 'unknown' || state === 'missed'
+}
+
+const HOUR_MS = 3_600_000
+const FAILURE = 0x8000
+const HOURS_MAX = 0x7fff
+
+/**
+ * Encodes a retention class: the retention time in whole hours, plus a failure flag. Runs of one class are deleted
+ * together.
+ */
+export function classOf(keepMs: number, failure: boolean): number {
+  const hours = Math.min(HOURS_MAX, Math.max(1, Math.ceil(keepMs / HOUR_MS)))
+  return failure ? FAILURE | hours : hours
+}
+
+export function retentionMsOf(kind: number): number {
+  return (kind & HOURS_MAX) * HOUR_MS
+}
+
+export function isFailureClass(kind: number): boolean {
+  return (kind & FAILURE) !== 0
+}
+
+export function encodeHistoryRun({ ended, start }: Pick<HistoryRun, 'ended' | 'start'>): Uint8Array {
+  writeEndedRun(inner, ended, false)
+  outer.reset()
+  outer.u8(FORMAT)
+  outer.bytes(start)
+  outer.lenBytes(inner.view())
+  return outer.take()
+}
+
+const [inner, outer] = [new ByteWriter(), new ByteWriter()]
+
+/** Throws CorruptBytes. */
+export function decodeHistoryRun(bytes: Uint8Array, range: number): Pick<HistoryRun, 'ended' | 'start'> {
+  const reader = new ByteReader(bytes)
+  const format = reader.u8()
+  if (format !== FORMAT)
+    throw new CorruptBytes(`unsupported run history format ${format} (expected ${FORMAT})`)
+  const start = reader.bytes(START_PREFIX_BYTES)
+  return { start, ended: decodeEnded(reader.lenBytes(ENTRY_BYTES_MAX), range) }
+}
+
+/** Copies the run, because a retry may modify the original. A large result is omitted. */
+export function copyForHistory(run: Run): Run {
+  const copy = new Run(run.instant, run.manual)
+  copy.state = run.state
+  copy.attempt = run.attempt
+  copy.retryRound = run.retryRound
+  copy.earlierAttempts = run.earlierAttempts
+  copy.returned = run.returned
+  copy.startedAt = run.startedAt
+  copy.endedAt = run.endedAt
+  copy.fence = run.fence
+  copy.actor = run.actor
+  copy.n = run.n
+  const isLarge = run.state === 'completed' && run.body.length > HISTORY_RESULT_BYTES_MAX
+  if (!isLarge) copy.body = run.body
+  return copy
+}
+
+export function historyPositionOf({ range, taskId, run }: EndedRun): HistoryPosition {
+  return { endedAt: run.endedAt, range, instant: run.instant, id: taskId }
+}
+
+/** A history entry that has not been flushed to the index yet. */
+export interface UnflushedRun {
+  readonly kind: number
+  readonly place: Uint8Array
+  readonly value: Uint8Array
+  readonly runsMax: number | undefined
+}
+
+// --- keys
+
+/** Encodes a position as sortable bytes. In a run's key, these bytes follow the class. */
+export function encodePosition({ endedAt, range, instant, id }: HistoryPosition): Uint8Array {
+  const key = new Uint8Array(18 + id.length)
+  putF64(key, 0, -endedAt)
+  key[8] = range >> 8
+  key[9] = range & 255
+  putF64(key, 10, instant)
+  putAscii(key, 18, id)
+  return key
+}
+
+/** Throws CorruptBytes. */
+export function decodePosition(bytes: Uint8Array, at = 0): HistoryPosition {
+  if (bytes.length < at + 19) throw new CorruptBytes('truncated run history cursor')
+  const endedAt = 0 - getF64(bytes, at)
+  const range = ((bytes[at + 8] as number) << 8) | (bytes[at + 9] as number)
+  return { endedAt, range, instant: getF64(bytes, at + 10), id: ascii(bytes, at + 18) }
+}
+
+export const HISTORY_KEY_PREFIX_BYTES = 4
+
+export function historyKey(kind: number, place: Uint8Array): Uint8Array {
+  const key = new Uint8Array(HISTORY_KEY_PREFIX_BYTES + place.length)
+  key.set([H, R, kind >> 8, kind & 255])
+  key.set(place, HISTORY_KEY_PREFIX_BYTES)
+  return key
+}
+
+/** The key range of a class's runs that ended at or before `at` (epoch ms). */
+export function historyKeysOlderThan(
+  kind: number,
+  at = Number.POSITIVE_INFINITY,
+): { gte: Uint8Array; lt: Uint8Array } {
+  const gte = new Uint8Array(HISTORY_KEY_PREFIX_BYTES + 8)
+  gte.set([H, R, kind >> 8, kind & 255])
+  putF64(gte, HISTORY_KEY_PREFIX_BYTES, -at)
+  return { gte, lt: classEndKey(kind) }
+}
+
+export function classEndKey(kind: number): Uint8Array {
+  return kind === 0xffff ? Uint8Array.of(H, R + 1) : Uint8Array.of(H, R, (kind + 1) >> 8, (kind + 1) & 255)
+}
+
+export function historyTaskKey({ endedAt, range, instant, id }: HistoryPosition): Uint8Array {
+  const key = new Uint8Array(21 + id.length)
+  const at = putTask(key, range, id)
+  putF64(key, at, -endedAt)
+  putF64(key, at + 8, instant)
+  return key
+}
+
+/** The key range of one task's runs. */
+export function historyKeysOfTask(range: number, id: string): { gte: Uint8Array; lt: Uint8Array } {
+  const gte = new Uint8Array(5 + id.length)
+  putTask(gte, range, id)
+  const lt = gte.slice()
+  lt[lt.length - 1] = 1
+  return { gte, lt }
+}
+
+/** Decodes the position from a key made by `historyTaskKey`. Throws CorruptBytes. */
+export function positionOfTaskKey(key: Uint8Array): HistoryPosition {
+  const end = key.length - 17
+  if (end < 5 || key[end] !== 0) throw new CorruptBytes('malformed run history key')
+  const range = ((key[2] as number) << 8) | (key[3] as number)
+  return {
+    endedAt: 0 - getF64(key, end + 1),
+    range,
+    instant: getF64(key, end + 9),
+    id: ascii(key.subarray(0, end), 4),
+  }
+}
+
+export function notesKey(place: Omit<HistoryPosition, 'endedAt'>, start: Uint8Array): Uint8Array {
+  const key = notesKeyPrefix(place, START_PREFIX_BYTES)
+  key.set(start.subarray(0, START_PREFIX_BYTES), key.length - START_PREFIX_BYTES)
+  return key
+}
+
+/** The key prefix of one run's notes, followed by `more` unused bytes. */
+function notesKeyPrefix({ range, instant, id }: Omit<HistoryPosition, 'endedAt'>, more: number): Uint8Array {
+  const key = new Uint8Array(13 + id.length + more)
+  key[0] = H
+  key[1] = N
+  putF64(key, 2, instant)
+  key[10] = range >> 8
+  key[11] = range & 255
+  putAscii(key, 12, id)
+  return key
+}
+
+export function isNotesKey(key: Uint8Array): boolean {
+  return key[0] === H && key[1] === N && key.length > 13 + START_PREFIX_BYTES
+}
+
+/** The key range of one run's notes. */
+export function notesOf(place: Omit<HistoryPosition, 'endedAt'>): { gte: Uint8Array; lt: Uint8Array } {
+  const gte = notesKeyPrefix(place, 0)
+  const lt = gte.slice()
+  lt[lt.length - 1] = 1
+  return { gte, lt }
+}
+
+/** The key range of the notes of runs that were due before `instant`. */
+export function notesBefore(instant: number): { gte: Uint8Array; lt: Uint8Array } {
+  const lt = new Uint8Array(10)
+  lt.set([H, N])
+  putF64(lt, 2, instant)
+  return { gte: Uint8Array.of(H, N), lt }
+}
+
+/** Converts a timestamp to whole hours since 1970. */
+export function hourOf(at: number): number {
+  return Math.floor(at / HOUR_MS)
+}
+
+export function countsKey(hour: number, range: number): Uint8Array {
+  const key = new Uint8Array(12)
+  key.set([H, C])
+  putF64(key, 2, hour)
+  key[10] = range >> 8
+  key[11] = range & 255
+  return key
+}
+
+/** The key range of the counts from hour `from` (inclusive) to hour `to` (exclusive). */
+export function countsBetween(from: number, to: number): { gte: Uint8Array; lt: Uint8Array } {
+  return { gte: countsKey(from, 0).subarray(0, 10), lt: countsKey(to, 0).subarray(0, 10) }
+}
+
+/** Throws CorruptBytes. */
+export function decodeCountsKey(key: Uint8Array): { hour: number; range: number } {
+  return { hour: getF64(key, 2), range: ((key[10] as number) << 8) | (key[11] as number) }
+}
+
+/** The key range that maps start IDs to nodes. */
+export const ALL_STARTS = { gte: Uint8Array.of(H, B), lt: Uint8Array.of(H, B + 1) }
+
+export function startKey(start: Uint8Array): Uint8Array {
+  return Uint8Array.of(H, B, ...start.subarray(0, START_PREFIX_BYTES))
+}
+
+export const HISTORY_META_KEY = Uint8Array.of(H, M)
+export const UNFETCHED_RANGES_KEY = Uint8Array.of(H, 0x77)
+
+function putTask(key: Uint8Array, range: number, id: string): number {
+  key.set([H, T, range >> 8, range & 255])
+  putAscii(key, 4, id)
+  return 5 + id.length
+}
+
+function putAscii(key: Uint8Array, at: number, text: string): void {
+  for (let i = 0; i < text.length; i++) key[at + i] = text.charCodeAt(i)
+}
+
+function ascii(bytes: Uint8Array, from: number): string {
+  let text = ''
+  for (let i = from; i < bytes.length; i++) text += String.fromCharCode(bytes[i] as number)
+  return text
+}

@@ -1,0 +1,268 @@
+/**
+ * Transfers run history between replicas. A range copy contains only tasks, so the range's history is fetched
+ * separately. The list of ranges to fetch is persisted, so fetching resumes after a restart.
+ *
+ * When a range leaves this store, its history stays until it expires. The range may return, and queries do not read it
+ * here meanwhile.
+ */
+
+import { CorruptBytes, fromBase64, hexOf, toBase64, tryDecode } from '../../../lib/bytes.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
+import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
+import type { CopiedRuns } from '../../../model/wire/history.ts'
+import type { StoreOp } from '../../../ports/store.ts'
+import type { RetryingStore } from '../retrying-store.ts'
+import { decodeNotes, encodeNotes } from './attempt-notes.ts'
+import {
+  classOf,
+  decodeHistoryRun,
+  decodePosition,
+  encodePosition,
+  HISTORY_KEY_PREFIX_BYTES,
+  historyKeysOlderThan,
+  historyPositionOf,
+  hourOf,
+  isFailure,
+  notesKey,
+  retentionMsOf,
+  UNFETCHED_RANGES_KEY,
+  type UnflushedRun,
+} from './history-format.ts'
+import type { HistoryReader } from './history-reader.ts'
+import { type CopiedSuccess, successFrom } from './last-successes.ts'
+import { countsFrom } from './run-counts.ts'
+import type { RunHistoryStore } from './run-history.ts'
+
+const PAGE_SIZE = 500
+/** A safety margin: runs that ended this long before the store went offline may be missing too. */
+const OVERLAP_MS = 600_000
+
+export class HistoryTransfer {
+  readonly #history: RunHistoryStore
+  readonly #reader: HistoryReader
+  readonly #store: RetryingStore
+  /** For each range with missing history, the time from which it must be fetched. */
+  readonly missingSince = new Map<number, number>()
+  /** The ranges that this store has held continuously since it was opened. */
+  readonly #heldRanges = new Set<number>()
+  /** The ranges whose history another replica has fetched completely. */
+  readonly servedRanges = new Set<number>()
+  /** The number of pages that other replicas have fetched. */
+  pagesServed = 0
+  /** The local history is complete up to this time. */
+  #completeUntil = 0
+  /** Called when a range's history needs to be fetched. */
+  onMissing: (range: number) => void = () => undefined
+
+  constructor(past: RunHistoryStore, reader: HistoryReader, store: RetryingStore) {
+    this.#history = past
+    this.#reader = reader
+    this.#store = store
+    past.onIncomplete = range => this.#markMissing(range)
+    past.onRangeDeleted = range => {
+      this.#heldRanges.delete(range)
+      if (this.missingSince.delete(range)) this.#save()
+    }
+  }
+
+  /** Loads the list of ranges to fetch. `heldRanges` are the ranges that this store replicates. */
+  async open(heldRanges: Iterable<number>): Promise<void> {
+    for (const range of heldRanges) this.#heldRanges.add(range)
+    const [value] = await this.#store.getMany([UNFETCHED_RANGES_KEY])
+    const missingSince =
+      value === undefined ? {} : parseChecksummedJson(value, 'the copied ranges', read => read as object)
+    for (const [range, since] of Object.entries(missingSince))
+      this.missingSince.set(Number(range), since as number)
+    for (const kind of this.#history.classes.keys()) {
+      const cursor = this.#store.cursor({ ...historyKeysOlderThan(kind), values: false })
+      const [newest] = await cursor.next(1).finally(() => cursor.close())
+      if (newest !== undefined)
+        this.#completeUntil = Math.max(
+          this.#completeUntil,
+          decodePosition(newest[0], HISTORY_KEY_PREFIX_BYTES).endedAt - OVERLAP_MS,
+        )
+    }
+    // The store was offline. It can rebuild the missed runs from changes, but only other replicas have their notes.
+    for (const range of this.#heldRanges)
+      this.missingSince.set(
+        range,
+        Math.min(this.#completeUntil, this.missingSince.get(range) ?? this.#completeUntil),
+      )
+    // Save the list now, because newer runs may reach the disk first and hide the gap.
+    if (this.#heldRanges.size > 0) this.#save()
+  }
+
+  #markMissing(range: number): void {
+    const since = this.#heldRanges.has(range) ? this.#completeUntil : 0
+    this.#heldRanges.add(range)
+    if (since < (this.missingSince.get(range) ?? Number.POSITIVE_INFINITY)) {
+      this.missingSince.set(range, since)
+      this.#save()
+    }
+    this.onMissing(range)
+  }
+
+  /** Marks the history of these ranges as missing from the given times, unless they have left this store. */
+  fetchAgain(ranges: ReadonlyMap<number, number>): void {
+    for (const [range, since] of ranges) {
+      if (!this.#heldRanges.has(range)) continue
+      this.missingSince.set(range, Math.min(since, this.missingSince.get(range) ?? since))
+      this.onMissing(range)
+    }
+    this.#save()
+  }
+
+  /** Marks the history of these ranges as complete. */
+  markFetched(ranges: Iterable<number>): void {
+    for (const range of ranges) this.missingSince.delete(range)
+    this.#save()
+  }
+
+  #save(): void {
+    const value = toChecksummedJson(Object.fromEntries(this.missingSince))
+    const ops: StoreOp[] = [{ type: 'put', key: UNFETCHED_RANGES_KEY, value }]
+    // The error can be ignored here, because a store failure stops the engine.
+    this.#store.write(ops, false).catch(() => undefined)
+  }
+
+  /** Returns a page of history for another replica, and records the transfer's progress. */
+  async servePage(
+    ranges: ReadonlySet<number>,
+    since: number,
+    after: Uint8Array | undefined,
+  ): Promise<CopiedPage> {
+    const page = await this.page(ranges, since, after)
+    this.pagesServed++
+    if (page.after === undefined) for (const range of ranges) this.servedRanges.add(range)
+    return page
+  }
+
+  /** Returns a page without recording progress. Backups use this, because a departing member does not wait for them. */
+  async page(ranges: ReadonlySet<number>, since: number, after: Uint8Array | undefined): Promise<CopiedPage> {
+    const { startNodes, counts } = this.#history
+    const page = await this.#reader.page({
+      ...{ since, until: Number.MAX_VALUE, state: undefined, ranges, after, limit: PAGE_SIZE },
+      fits: () => true,
+    })
+    const notes = await this.#reader.notesOf(page.runs)
+    const named: Record<string, string> = {}
+    const runs: Array<CopiedRuns['runs'][number]> = []
+    for (const [i, run] of page.runs.entries()) {
+      const { kind, value } = run
+      const note = notes[i]
+      const place = encodePosition(historyPositionOf(run.ended))
+      runs.push([
+        kind,
+        toBase64(place),
+        toBase64(value),
+        note === undefined ? '' : toBase64(encodeNotes(note)),
+      ])
+      const node = startNodes.nodeOf(run.start)
+      if (node !== undefined) named[hexOf(run.start)] = node
+    }
+    const hours: Array<CopiedRuns['counts'][number]> = []
+    if (after === undefined)
+      for await (const { hour, range, counts: all } of counts.between(hourOf(since), Number.MAX_SAFE_INTEGER))
+        if (ranges.has(range)) hours.push([hour, range, Object.fromEntries(all)])
+    const successes = after === undefined ? await this.#history.successes.exportRanges(ranges) : []
+    return { runs, starts: named, counts: hours, successes, after: page.after }
+  }
+
+  /** Stores a page from another replica, and returns the next cursor. Throws CorruptBytes without changing anything. */
+  async adopt(response: unknown): Promise<string | null> {
+    const { runs, notes, starts, counts, successes, after } = decodeHistoryPage(response)
+    for (const [range, id, success] of successes) this.#history.successes.merge({ range, id }, success)
+    for (const [start, node] of starts) this.#history.startNodes.learn(Buffer.from(start, 'hex'), node)
+    const ops = [...notes, ...this.#history.startNodes.takeOps()]
+    for (const [hour, range, all] of counts) ops.push(await this.#history.counts.merge({ hour, range }, all))
+    await this.#history.adopt(runs, ops)
+    return after
+  }
+
+  /**
+   * Stores a page from a backup (engine/requests/history-backup.ts). The write is synced, because no replica could
+   * resend it.
+   */
+  async restore({ runs, notes, starts, counts, successes }: DecodedHistoryPage): Promise<void> {
+    const past = this.#history
+    for (const [start, node] of starts) past.startNodes.learn(Buffer.from(start, 'hex'), node)
+    const ops = [...notes, ...past.startNodes.takeOps(), ...(await past.successes.restore(successes))]
+    for (const [hour, range, all] of counts) ops.push(await past.counts.merge({ hour, range }, all))
+    await past.adopt(runs, ops, true)
+  }
+}
+
+type CopiedPage = Omit<CopiedRuns, 'after'> & { readonly after: Uint8Array | undefined }
+
+export interface DecodedHistoryPage {
+  readonly runs: ReadonlyArray<Pick<UnflushedRun, 'kind' | 'place' | 'value'>>
+  readonly notes: readonly StoreOp[]
+  readonly starts: ReadonlyArray<readonly [start: string, node: string]>
+  readonly counts: ReadonlyArray<
+    readonly [hour: number, range: number, counts: ReturnType<typeof countsFrom>]
+  >
+  readonly successes: readonly CopiedSuccess[]
+  readonly after: string | null
+}
+
+/** Validates and decodes a page received from another node. Throws CorruptBytes. */
+export function decodeHistoryPage(response: unknown): DecodedHistoryPage {
+  // Older versions do not send last successes.
+  const { runs, starts, counts, successes = [], after } = (response ?? {}) as Partial<CopiedRuns>
+  const isWellFormed =
+    [runs, counts, successes].every(Array.isArray) && typeof starts === 'object' && starts !== null
+  if (!isWellFormed || (after !== null && typeof after !== 'string'))
+    throw new CorruptBytes('past runs of another store that can not be read')
+  const notes: StoreOp[] = []
+  const found = (runs as unknown[]).map(each => {
+    const [kind, place, value, note] = each as unknown[]
+    if (!Number.isSafeInteger(kind) || [place, value, note].some(part => typeof part !== 'string'))
+      throw new CorruptBytes('a past run of another store without its place')
+    const run = {
+      kind: kind as number,
+      place: fromBase64(place as string),
+      value: fromBase64(value as string),
+    }
+    const known = decodePosition(run.place)
+    const past = decodeHistoryRun(run.value, known.range)
+    const { state } = past.ended.run
+    // A run in the wrong retention class would not expire correctly.
+    if (run.kind !== classOf(retentionMsOf(run.kind), isFailure(state)))
+      throw new CorruptBytes(`a ${state} run of class ${run.kind}`)
+    if (Buffer.compare(encodePosition(historyPositionOf(past.ended)), run.place) !== 0)
+      throw new CorruptBytes('a past run in the place of another')
+    const noted = fromBase64(note as string)
+    if (noted.length > 0 && tryDecode(() => decodeNotes(noted)) !== undefined)
+      notes.push({ type: 'put', key: notesKey(known, past.start), value: noted })
+    return run
+  })
+  const named = Object.entries(starts)
+  if (!named.every(([start, node]) => START.test(start) && typeof node === 'string' && node.length <= 200))
+    throw new CorruptBytes('starts that can not be read')
+  return {
+    ...{ runs: found, notes, starts: named, after },
+    counts: (counts as unknown[]).map(hourFrom),
+    successes: successes.map(copiedSuccess),
+  }
+}
+
+const START = new RegExp(`^[0-9a-f]{${2 * START_PREFIX_BYTES}}$`)
+
+function copiedSuccess(each: unknown): CopiedSuccess {
+  const [range, id, success] = Array.isArray(each) ? (each as unknown[]) : []
+  if (!Number.isSafeInteger(range) || (range as number) >= 65_536 || typeof id !== 'string')
+    throw new CorruptBytes('a last success of another store that can not be read')
+  return [range as number, id, successFrom(success)]
+}
+
+function hourFrom(each: unknown): DecodedHistoryPage['counts'][number] {
+  const [hour, range, counts] = Array.isArray(each) ? (each as unknown[]) : []
+  const isPlace = Number.isSafeInteger(hour) && Number.isSafeInteger(range) && (range as number) < 65_536
+  if (!isPlace || typeof counts !== 'object' || counts === null)
+    throw new CorruptBytes('counts of another store that can not be read')
+  try {
+    return [hour as number, range as number, countsFrom(counts)]
+  } catch (cause) {
+    throw new CorruptBytes('counts of another store that can not be read', { cause })
+  }
+}

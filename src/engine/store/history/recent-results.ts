@@ -1,0 +1,499 @@
+/**
+ * Retains recent results, so that `result()`, `runs()` and lists of finished tasks work after a task's record is
+ * deleted.
+ *
+ * Each handler keeps its newest finished tasks with their last runs, limited by count and age. Dead tasks have a
+ * separate limit, so that successes cannot evict failures. Each task also keeps a few earlier runs. The task's record
+ * lists them, and after its deletion they last as long as the last run. The next flush moves runs from memory to the
+ * index, under r/ and e/, and only their keys stay in memory.
+ *
+ * Reusing a task ID discards everything that is retained about the previous task.
+ *
+ * Every run is also offered to the run history (run-history.ts). The history cannot replace this collection, because it
+ * is sampled, omits payloads and depends on `keep`.
+ */
+
+import type { ByteWriter } from '../../../lib/bytes.ts'
+import { Deque } from '../../../lib/deque.ts'
+import { ChurnMap, RecentMap } from '../../../lib/fast-maps.ts'
+import type { Run, TaskRecord } from '../../../model/task/record.ts'
+import type { RunState, TaskState } from '../../../model/task/states.ts'
+import type { StoreOp } from '../../../ports/store.ts'
+import { endedKey } from '../keys.ts'
+import { type EndedRun, type EndedTask, encodeEnded, retainedDefinition } from './ended-run.ts'
+import type { RunHistoryStore } from './run-history.ts'
+
+export interface RecentResultsOptions {
+  /** The number of finished tasks retained per handler. */
+  readonly completedMax: number
+  readonly completedMs: number
+  /** The number of dead tasks retained per handler. Evicting an entry also drops the task's record. */
+  readonly deadMax: number
+  readonly deadMs: number
+  /** The number of finished runs retained per task, in addition to its last run. */
+  readonly perTaskMax: number
+}
+
+/** A finished task. Its run stays in memory only until it is flushed to the index. */
+class EndedTaskEntry {
+  readonly taskId: string
+  readonly name: string
+  readonly range: number
+  readonly life: number
+  readonly firstLife: boolean
+  readonly instant: number
+  readonly endedAt: number
+  readonly state: RunState
+  /** Undefined after the flush, or if the details are unknown. Use this entry's `earlier` instead of `task.earlier`. */
+  task: EndedTask | undefined
+  earlier: number[]
+  /** Undefined once the run has been flushed to the index. */
+  run: Run | undefined
+  /** True if the entry is in the index or is being written to it. */
+  isInIndex: boolean
+  gone = false
+
+  constructor(ended: EndedRun, isInIndex: boolean) {
+    const { run } = ended
+    const task = isInIndex ? undefined : ended.task
+    const earlier = ended.task?.earlier
+    this.taskId = ended.taskId
+    this.name = ended.name
+    this.range = ended.range
+    this.life = ended.life
+    this.firstLife = ended.firstLife
+    this.instant = run.instant
+    this.endedAt = run.endedAt
+    this.state = run.state
+    this.task = task
+    this.earlier = earlier === undefined || earlier.length === 0 ? NO_INSTANTS : [...earlier]
+    this.run = isInIndex ? undefined : run
+    this.isInIndex = isInIndex
+  }
+
+  get dead(): boolean {
+    return isDead(this.state)
+  }
+}
+
+const NO_INSTANTS: number[] = []
+
+function isDead(state: RunState): boolean {
+  return state === 'failed' || state === 'unknown'
+}
+
+/**
+ * Detects the most common case: a task with a generated ID completed without earlier runs, and its record was dropped.
+ */
+function isSimpleCompletion({ gone, definition, kept }: TaskRecord, run: Run): boolean {
+  return gone && kept.length === 0 && definition.isGenerated && run.state === 'completed'
+}
+
+interface HandlerResults {
+  readonly dead: boolean
+  entries: Deque<EndedTaskEntry>
+  /** The number of removed entries that are still in the queue. */
+  gone: number
+}
+
+/** A task's finished runs that are in memory, plus the keys of its runs in the index. */
+interface RetainedRuns {
+  readonly runs: EndedRun[]
+  readonly keys: Uint8Array[]
+}
+
+export class RecentResults {
+  readonly #options: RecentResultsOptions
+  readonly #rings = new RecentMap<string, HandlerResults>()
+  readonly #deadRings = new Map<string, HandlerResults>()
+  readonly #entries = new ChurnMap<string, EndedTaskEntry>()
+  /** For each handler, the newest completed tasks, whose entries have not been built yet. */
+  readonly #deferredEntries = new RecentMap<string, { records: Deque<TaskRecord>; runs: Deque<Run> }>()
+  #unstored: EndedTaskEntry[] = []
+  /** Each task's earlier runs that the next flush writes. */
+  #unflushedRuns = new Map<string, EndedRun[]>()
+  #deletes: Uint8Array[] = []
+  readonly #evictedDead: (taskId: string) => void
+  readonly runHistory: RunHistoryStore | undefined
+  /** The number of added runs that the run history also stored. */
+  historyRunCount = 0
+
+  /** `evictedDead` is called when a dead task exceeds the count or age limit. */
+  constructor(
+    options: RecentResultsOptions,
+    evictedDead: (taskId: string) => void,
+    runHistory?: RunHistoryStore,
+  ) {
+    this.#options = options
+    this.#evictedDead = evictedDead
+    this.runHistory = runHistory
+  }
+
+  /**
+   * Adds a finished run. `last` means that the task finished with it, and `isCopy` that it arrived in a copied record.
+   * Returns true if the run history also stored the run.
+   */
+  add(record: TaskRecord, run: Run, last: boolean, isCopy = false): boolean {
+    const isInHistory = this.runHistory?.add(record, run, isCopy) === true
+    if (isInHistory) this.historyRunCount++
+    if (!last) this.#addRecurring(record, endedRunOf(record, run))
+    else if (isSimpleCompletion(record, run) && !this.#entries.has(record.id)) this.#deferEntry(record, run)
+    else this.addOneShot(lastOf(record, run))
+    return isInHistory
+  }
+
+  /** Defers building the entry. For a busy handler, most results are evicted before anyone reads them. */
+  #deferEntry(record: TaskRecord, run: Run): void {
+    const { name } = record.definition
+    let ends = this.#deferredEntries.get(name)
+    if (ends === undefined) {
+      ends = { records: new Deque(), runs: new Deque() }
+      this.#deferredEntries.set(name, ends)
+    }
+    ends.records.push(record)
+    ends.runs.push(run)
+    if (ends.runs.length <= this.#options.completedMax) return
+    ends.records.shift()
+    ends.runs.shift()
+  }
+
+  /** Builds each handler's deferred entries, stopping at the first run for which `waits` returns true. */
+  #buildDeferredEntries(waits?: (run: Run) => boolean): void {
+    if (this.#deferredEntries.size === 0) return
+    for (const [name, { records, runs }] of this.#deferredEntries) {
+      while (runs.length > 0 && waits?.(runs.peek() as Run) !== true)
+        this.#addEntry(lastOf(records.shift() as TaskRecord, runs.shift() as Run))
+      if (runs.length === 0) this.#deferredEntries.delete(name)
+    }
+  }
+
+  /** All entries by task ID. Reading this builds the deferred entries. */
+  get #byTask(): ChurnMap<string, EndedTaskEntry> {
+    this.#buildDeferredEntries()
+    return this.#entries
+  }
+
+  /** Adds a finished run of an active task. The run may have been added before. */
+  addEarlierRun(record: TaskRecord, run: Run): void {
+    this.runHistory?.add(record, run)
+    this.#addRecurring(record, endedRunOf(record, run))
+  }
+
+  /** The last run of an ended task, or its key if only the index has it. */
+  find(taskId: string): EndedRun | { readonly stored: Uint8Array; readonly life: number } | undefined {
+    const entry = this.#byTask.get(taskId)
+    if (entry === undefined) return undefined
+    return endedOf(entry) ?? { stored: keyOf(entry), life: entry.life }
+  }
+
+  /**
+   * Returns all retained runs of a task. `kept` holds the occurrence times that the task's record lists, if it has a
+   * record.
+   */
+  retainedRunsOf(range: number, taskId: string, kept: readonly number[]): RetainedRuns {
+    const runs = [...this.unflushedRunsOf(taskId)]
+    const unflushed = new Set(runs.map(({ run }) => run.instant))
+    const keys: Uint8Array[] = []
+    const entry = this.#byTask.get(taskId)
+    for (const instant of new Set([...kept, ...(entry?.earlier ?? NO_INSTANTS)]))
+      if (!unflushed.has(instant)) keys.push(endedKey(true, range, taskId, instant))
+    if (entry === undefined) return { runs, keys }
+    const ended = endedOf(entry)
+    if (ended === undefined) keys.push(keyOf(entry))
+    else runs.push(ended)
+    return { runs, keys }
+  }
+
+  /** Earlier runs of a task that the index does not have yet, oldest first. */
+  unflushedRunsOf(taskId: string): readonly EndedRun[] {
+    return this.#unflushedRuns.get(taskId) ?? []
+  }
+
+  /** Yields the retained tasks that finished in the given state. */
+  *finishedTasksIn(state: TaskState): Generator<{ readonly range: number; readonly id: string }> {
+    for (const { state: end, range, taskId } of this.#byTask.values())
+      if (taskStateOf(end) === state) yield { range, id: taskId }
+  }
+
+  /** Removes a finished task because it was retried, deleted or recreated. */
+  remove(taskId: string): void {
+    const entry = this.#byTask.get(taskId)
+    if (entry !== undefined) this.#drop(entry)
+  }
+
+  /** Called when a finished task's record is dropped. Its earlier runs are then retained as long as its last run. */
+  keepEarlierRuns(record: TaskRecord): void {
+    if (record.kept.length === 0) return
+    const entry = this.#byTask.get(record.id)
+    if (entry?.life !== record.life) return this.removeRecurring(record)
+    entry.earlier = [...new Set([...entry.earlier, ...record.kept])]
+    record.kept = []
+  }
+
+  /** Ids of dead tasks, oldest first. */
+  *dead(): Generator<string> {
+    for (const ring of this.#deadRings.values())
+      for (const entry of ring.entries) if (!entry.gone) yield entry.taskId
+  }
+
+  get deadCount(): number {
+    let count = 0
+    for (const _ of this.dead()) count++
+    return count
+  }
+
+  /**
+   * Evicts expired entries, and copies definitions out of large frames so that the frames can be freed. Call this every
+   * second.
+   */
+  sweep(now: number): void {
+    const waitMs = Math.min(DEFER_ENTRY_MS, this.#options.completedMs)
+    this.#buildDeferredEntries(({ endedAt }) => endedAt <= now && now - endedAt < waitMs)
+    for (const ring of [...this.#rings.values(), ...this.#deadRings.values()]) {
+      const before = now - (ring.dead ? this.#options.deadMs : this.#options.completedMs)
+      for (;;) {
+        const entry = ring.entries.peek()
+        if (entry === undefined || (!entry.gone && entry.endedAt >= before)) break
+        this.#evict(ring)
+      }
+    }
+    for (const entry of this.#unstored) {
+      const { task } = entry
+      if (task === undefined || entry.gone) continue
+      const { definition } = task
+      if (definition.source.length === definition.end - definition.start) continue
+      entry.task = { ...task, definition: retainedDefinition(definition) }
+    }
+  }
+
+  /** Returns the writes for the next synced batch of a flush. Call `stored` after the write. */
+  takeOps(out: ByteWriter): { ops: StoreOp[]; stored: () => void } {
+    this.#buildDeferredEntries()
+    const ops: StoreOp[] = this.#deletes.map(key => ({ type: 'del', key }))
+    this.#deletes = []
+    const entries = this.#unstored.filter(entry => !entry.gone && entry.run !== undefined)
+    this.#unstored = []
+    for (const entry of entries) {
+      ops.push(putOf(out, endedOf(entry) as EndedRun))
+      entry.isInIndex = true
+    }
+    const unflushed = this.#unflushedRuns
+    for (const list of unflushed.values()) for (const ended of list) ops.push(putOf(out, ended))
+    const stored = (): void => {
+      for (const entry of entries) {
+        entry.run = undefined
+        entry.task = undefined
+      }
+      for (const [taskId, list] of unflushed) {
+        const now = this.#unflushedRuns.get(taskId)
+        if (now === undefined) continue
+        const rest = now.filter(ended => !list.includes(ended))
+        if (rest.length === 0) this.#unflushedRuns.delete(taskId)
+        else this.#unflushedRuns.set(taskId, rest)
+      }
+    }
+    // Runs may be added while the batch is written.
+    this.#unflushedRuns = new Map([...unflushed].map(([taskId, list]) => [taskId, [...list]]))
+    return { ops, stored }
+  }
+
+  /** Adds the entries that were read from the index at startup. */
+  adopt(runs: readonly EndedRun[]): void {
+    this.#buildDeferredEntries()
+    const sorted = runs.toSorted((a, b) => a.run.endedAt - b.run.endedAt)
+    for (const ended of sorted) {
+      this.#push(ended, true)
+      if (this.runHistory?.isNew === true) this.runHistory.addEnded(ended)
+    }
+  }
+
+  /** Adds a task's last run to the recent results and the run history. */
+  addFinished(ended: EndedRun): void {
+    this.runHistory?.addEnded(ended)
+    this.addOneShot(ended)
+  }
+
+  /** Adds a task's last run to the recent results only. */
+  addOneShot(ended: EndedRun): void {
+    this.#buildDeferredEntries()
+    this.#addEntry(ended)
+  }
+
+  #addEntry(ended: EndedRun): void {
+    const entry = this.#push(ended, false)
+    this.#unstored.push(entry)
+    // A busy handler replaces all its entries many times between two flushes.
+    if (this.#unstored.length > 4 * (this.#options.completedMax + 1000)) {
+      this.#unstored = this.#unstored.filter(each => !each.gone)
+    }
+  }
+
+  #push(ended: EndedRun, isInIndex: boolean): EndedTaskEntry {
+    const entry = new EndedTaskEntry(ended, isInIndex)
+    const before = this.#entries.get(ended.taskId)
+    if (before !== undefined) {
+      // The same generation is being added again, so keep its earlier runs.
+      if (before.life === entry.life && before.earlier.length > 0) {
+        entry.earlier = [...new Set([...before.earlier, ...entry.earlier])].filter(at => at !== entry.instant)
+        before.earlier = NO_INSTANTS
+      }
+      this.#drop(before)
+    }
+    const { dead } = entry
+    const ring = this.#ringOf(ended.name, dead)
+    ring.entries.push(entry)
+    this.#entries.set(ended.taskId, entry)
+    while (ring.entries.length - ring.gone > (dead ? this.#options.deadMax : this.#options.completedMax))
+      this.#evict(ring)
+    return entry
+  }
+
+  #ringOf(name: string, dead: boolean): HandlerResults {
+    const rings = dead ? this.#deadRings : this.#rings
+    let ring = rings.get(name)
+    if (ring === undefined) {
+      ring = { dead, entries: new Deque<EndedTaskEntry>(), gone: 0 }
+      rings.set(name, ring)
+    }
+    return ring
+  }
+
+  #evict(ring: HandlerResults): void {
+    const entry = ring.entries.shift()
+    if (entry === undefined) return
+    if (entry.gone) {
+      ring.gone--
+      return
+    }
+    entry.gone = true
+    this.#forget(entry)
+    if (entry.dead) this.#evictedDead(entry.taskId)
+  }
+
+  /** Removes an entry lazily. It stays in the queue until it reaches the front or the queue is compacted. */
+  #drop(entry: EndedTaskEntry): void {
+    entry.gone = true
+    this.#forget(entry)
+    const ring = this.#ringOf(entry.name, entry.dead)
+    ring.gone++
+    if (ring.gone > REMOVED_ENTRIES_MAX && ring.gone > ring.entries.length / 2) compactQueue(ring)
+  }
+
+  #forget(entry: EndedTaskEntry): void {
+    if (this.#entries.get(entry.taskId) === entry) this.#entries.delete(entry.taskId)
+    if (entry.isInIndex) this.#deletes.push(keyOf(entry))
+    if (entry.earlier.length > 0) this.#removeEarlierRuns(entry.range, entry.taskId, entry.earlier)
+    entry.run = undefined
+    entry.task = undefined
+  }
+
+  #addRecurring(record: TaskRecord, ended: EndedRun): void {
+    if (record.kept.length === 0) record.kept = []
+    const { kept } = record
+    const again = kept.indexOf(ended.run.instant)
+    if (again >= 0) kept.splice(again, 1)
+    kept.push(ended.run.instant)
+    let unflushed = this.#unflushedRuns.get(record.id)
+    if (unflushed === undefined) {
+      unflushed = []
+      this.#unflushedRuns.set(record.id, unflushed)
+    }
+    const same = unflushed.findIndex(each => each.run.instant === ended.run.instant)
+    if (same >= 0) unflushed.splice(same, 1)
+    unflushed.push(ended)
+    while (kept.length > this.#options.perTaskMax) {
+      const instant = kept.shift() as number
+      const at = unflushed.findIndex(each => each.run.instant === instant)
+      if (at >= 0) unflushed.splice(at, 1)
+      // Delete the key even for an unflushed run, because a batch that writes it may be in flight.
+      this.#deletes.push(endedKey(true, record.range, record.id, instant))
+    }
+  }
+
+  /** Removes a range's entries from memory. The caller deletes them from the index. */
+  removeRange(range: number): void {
+    this.runHistory?.successes.removeRange(range)
+    for (const entry of [...this.#byTask.values()]) {
+      if (entry.range !== range) continue
+      entry.isInIndex = false
+      entry.earlier = NO_INSTANTS
+      this.#drop(entry)
+    }
+    for (const [taskId, list] of this.#unflushedRuns)
+      if (list[0]?.range === range) this.#unflushedRuns.delete(taskId)
+  }
+
+  /** Removes the earlier runs of a deleted task. */
+  removeRecurring(record: TaskRecord): void {
+    this.#removeEarlierRuns(record.range, record.id, record.kept)
+  }
+
+  #removeEarlierRuns(range: number, taskId: string, instants: readonly number[]): void {
+    const unflushed = this.#unflushedRuns.get(taskId)?.filter(({ run }) => !instants.includes(run.instant))
+    if (unflushed?.length === 0) this.#unflushedRuns.delete(taskId)
+    else if (unflushed !== undefined) this.#unflushedRuns.set(taskId, unflushed)
+    for (const instant of instants) this.#deletes.push(endedKey(true, range, taskId, instant))
+  }
+}
+
+/**
+ * How long building an entry can be deferred. With a shorter time, a busy handler's 1,000 entries would be rebuilt
+ * every second and delay due runs.
+ */
+const DEFER_ENTRY_MS = 2000
+/** A queue is compacted only if it has more removed entries than this. */
+const REMOVED_ENTRIES_MAX = 16
+
+function compactQueue(ring: HandlerResults): void {
+  const entries = new Deque<EndedTaskEntry>()
+  for (const entry of ring.entries) if (!entry.gone) entries.push(entry)
+  ring.entries = entries
+  ring.gone = 0
+}
+
+/**
+ * Builds the stored form of a task's last run. If the record was dropped, the result takes over its list of earlier
+ * runs.
+ */
+function lastOf(record: TaskRecord, run: Run): EndedRun {
+  const { id, range, life, firstLife, definition, fired, lastAt, kept } = record
+  const earlier = record.gone ? kept : NO_INSTANTS
+  if (earlier.length > 0) record.kept = []
+  const task = { definition, fired, lastAt, earlier }
+  return { taskId: id, name: definition.name, range, life, firstLife, recurring: false, run, task }
+}
+
+function endedRunOf({ id, range, life, firstLife, definition }: TaskRecord, run: Run): EndedRun {
+  return { taskId: id, name: definition.name, range, life, firstLife, recurring: true, run }
+}
+
+/** Undefined if only the index has the run. */
+function endedOf({
+  run,
+  task,
+  taskId,
+  name,
+  range,
+  life,
+  firstLife,
+  earlier,
+}: EndedTaskEntry): EndedRun | undefined {
+  if (run === undefined) return undefined
+  const known = task && { ...task, earlier }
+  return { taskId, name, range, life, firstLife, recurring: false, run, task: known }
+}
+
+function keyOf({ range, taskId, instant }: EndedTaskEntry): Uint8Array {
+  return endedKey(false, range, taskId, instant)
+}
+
+/** Returns the state of a task whose last run has the given outcome. */
+export function taskStateOf(end: RunState): TaskState {
+  if (end === 'completed' || end === 'cancelled') return end
+  return isDead(end) ? 'dead' : 'missed'
+}
+
+function putOf(out: ByteWriter, ended: EndedRun): StoreOp {
+  const key = endedKey(ended.recurring, ended.range, ended.taskId, ended.run.instant)
+  return { type: 'put', key, value: encodeEnded(out, ended) }
+}

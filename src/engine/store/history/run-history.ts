@@ -1,0 +1,374 @@
+/**
+ * The run history stores finished runs for queries. It stores every failure, and samples the successes of a busy
+ * handler per hour and per minute. All runs are counted (run-counts.ts).
+ *
+ * Each replica builds the history from the changes that it applies. A run has the same key on every replica, so a run
+ * that is replayed or received twice is stored once. Entries stay in memory, backed by the journal, until the next
+ * flush. Attempt notes (attempt-notes.ts) are written separately.
+ */
+
+import { tryDecode } from '../../../lib/bytes.ts'
+import { parseChecksummedJson, toChecksummedJson } from '../../../lib/checksum.ts'
+import type { Run, TaskRecord } from '../../../model/task/record.ts'
+import type { RunEnd } from '../../../model/task/states.ts'
+import type { Clock } from '../../../ports/clock.ts'
+import type { StoreOp } from '../../../ports/store.ts'
+import type { RetryingStore } from '../retrying-store.ts'
+import { ATTEMPTS_MAX, decodeNotes, encodeNotes, type RunNotes } from './attempt-notes.ts'
+import type { EndedRun } from './ended-run.ts'
+import {
+  copyForHistory,
+  decodePosition,
+  encodeHistoryRun,
+  encodePosition,
+  HISTORY_META_KEY,
+  type HistoryPosition,
+  historyKey,
+  historyPositionOf,
+  historyTaskKey,
+  notesKey,
+  type UnflushedRun,
+} from './history-format.ts'
+import { LastSuccesses } from './last-successes.ts'
+import type { RunHistoryOptions } from './options.ts'
+import { NodesByStartId, OwnershipHistory, SEEN_KEY } from './ownership-history.ts'
+import { Retention } from './retention.ts'
+import { RunCounts } from './run-counts.ts'
+
+/** Encoded attempt notes, as stored and as sent to other replicas. */
+export interface WrittenNotes {
+  readonly range: number
+  readonly key: Uint8Array
+  readonly value: Uint8Array
+}
+
+export interface UnflushedRangeRun {
+  readonly range: number
+  readonly run: Pick<UnflushedRun, 'kind' | 'place' | 'value'>
+}
+
+interface PendingNotes {
+  readonly place: Omit<HistoryPosition, 'endedAt'>
+  readonly notes: () => RunNotes
+}
+
+interface HistoryMeta {
+  /** The hourly counts include all journal blobs up to this number. */
+  readonly countedSeq: number
+  /** The size of each retention class, in bytes. */
+  readonly classes: Readonly<Record<string, number>>
+  /** True if last successes are stored separately. Older versions do not write this field. */
+  readonly hasSuccesses?: boolean
+}
+
+const NOTES_WRITE_DELAY_MS = 1000
+/** The maximum number of unjournaled runs in one write. */
+const RUNS_PER_WRITE = 500
+/** The maximum number of notes in one write. Larger batches delay due runs: 1,000 notes take 20 ms. */
+const NOTES_PER_WRITE = 64
+/** If this many notes are waiting to be written, an unfinished run's notes are written only when the run ends. */
+const OPEN_NOTES_MAX = 1000
+
+export class RunHistoryStore {
+  readonly #clock: Clock
+  readonly #store: RetryingStore
+  readonly counts: RunCounts
+  readonly startNodes: NodesByStartId
+  readonly owners: OwnershipHistory
+  readonly successes: LastSuccesses
+  readonly #retention: Retention
+  #unflushed: UnflushedRun[] = []
+  /** Incremented whenever `unflushed` changes. */
+  version = 0
+  #countedSeq = 0
+  #isCounting = true
+  /** True if the store had no run history when it was opened. */
+  isNew = false
+  /** Attempt notes that are waiting to be written. */
+  readonly #notes = new Map<string, PendingNotes>()
+  /** Unflushed runs that must survive a restart, although no journal entry restores them. */
+  #unjournaled = new Set<UnflushedRun>()
+  #notesTimer: { cancel(): void } | undefined
+  /** Called with local notes and runs that must be sent to the other replicas. */
+  onNotesWritten: (notes: readonly WrittenNotes[], runs: readonly UnflushedRangeRun[]) => void = () =>
+    undefined
+  /** Called after `adopt` has stored new runs. */
+  onAdopted: () => void = () => undefined
+  /** Called when other replicas have history for the range that this replica cannot derive from changes. */
+  onIncomplete: (range: number) => void = () => undefined
+  /** Called when the range's tasks are deleted from this store. */
+  onRangeDeleted: (range: number) => void = () => undefined
+
+  constructor(options: RunHistoryOptions, clock: Clock, store: RetryingStore) {
+    this.#clock = clock
+    this.#store = store
+    this.counts = new RunCounts(store)
+    this.startNodes = new NodesByStartId(store)
+    this.owners = new OwnershipHistory(store, () => clock.now())
+    this.successes = new LastSuccesses(store)
+    const { counts, owners, successes } = this
+    this.#retention = new Retention(options, {
+      ...{ clock, store, counts, owners, successes },
+      filterUnflushed: isRetained => this.#filterUnflushed(isRetained),
+      metaOp: () => this.#metaOp(),
+    })
+  }
+
+  /** Loads the history's metadata. Call this before the journal is replayed. */
+  async open(ownStart: Uint8Array, node: string): Promise<void> {
+    await this.startNodes.open(ownStart, node)
+    // Store this boot's node name now. The next boot may replay its runs before any flush has happened.
+    await this.#store.write(this.startNodes.takeOps(), false)
+    const [value, seen] = await this.#store.getMany([HISTORY_META_KEY, SEEN_KEY])
+    this.owners.open(seen)
+    this.isNew = value === undefined
+    if (value === undefined) return
+    const { countedSeq, classes, hasSuccesses } = parseChecksummedJson(
+      value,
+      'the saved size of the run history',
+      read => read as HistoryMeta,
+    )
+    this.#retention.hasSuccesses = hasSuccesses === true
+    this.#countedSeq = countedSeq
+    for (const [kind, bytes] of Object.entries(classes)) this.classes.set(Number(kind), bytes)
+  }
+
+  /** The size of each retention class on disk, in bytes (retention.ts). */
+  get classes(): Map<number, number> {
+    return this.#retention.classes
+  }
+
+  /** Announces the blob that is replayed next, so that no run is counted twice. Pass undefined when replay ends. */
+  setReplayPosition(seq: number | undefined): void {
+    this.#isCounting = seq === undefined || seq > this.#countedSeq
+  }
+
+  /**
+   * Adds a finished run, and returns true if it was stored rather than only counted. With `isCopy`, another replica has
+   * already counted the run.
+   */
+  add(record: TaskRecord, run: Run, isCopy = false): boolean {
+    const { definition, range } = record
+    const { name, policy, recurring } = definition
+    if (recurring && run.state === 'completed' && !record.gone) this.successes.add(record, run)
+    if (this.#isCounting && !isCopy) this.counts.add(range, name, run.state as RunEnd, run.endedAt)
+    const kind = this.#retention.classOf(name, policy, run, definition.tenant)
+    if (kind === undefined) return false
+    const { id, life, firstLife, fired, lastAt } = record
+    const task = { definition, fired, lastAt, earlier: NO_INSTANTS }
+    this.#addEntry(kind, { taskId: id, name, range, life, firstLife, recurring: false, run, task })
+    return true
+  }
+
+  /**
+   * Adds a run that appears in no change, and sends it to the other replicas. With `isDurable`, the run is written with
+   * the next batch of notes.
+   */
+  addUnjournaled(record: TaskRecord, run: Run, isDurable = false): void {
+    if (!this.add(record, run)) return
+    const last = this.#unflushed.at(-1) as UnflushedRun
+    this.onNotesWritten([], [{ range: record.range, run: last }])
+    if (!isDurable) return
+    this.#unjournaled.add(last)
+    this.#writeSoon()
+  }
+
+  /** Adds a finished run whose task has no record. */
+  addEnded(ended: EndedRun): void {
+    const { range, name, run, task } = ended
+    if (this.#isCounting) this.counts.add(range, name, run.state as RunEnd, run.endedAt)
+    const kind = this.#retention.classOf(name, task?.definition.policy, run, task?.definition.tenant)
+    if (kind !== undefined) this.#addEntry(kind, ended)
+  }
+
+  /** Counts a completed run without decoding or storing it. */
+  addCount(range: number, name: string, at: number): void {
+    if (this.#isCounting) this.counts.add(range, name, 'completed', at)
+  }
+
+  #addEntry(kind: number, ended: EndedRun): void {
+    const run = copyForHistory(ended.run)
+    const place = encodePosition(historyPositionOf(ended))
+    const value = encodeHistoryRun({ ended: { ...ended, run }, start: this.startNodes.of(run.actor) })
+    this.#unflushed.push({ kind, place, value, runsMax: ended.task?.definition.policy.keep?.runs })
+    this.version++
+  }
+
+  #filterUnflushed(isRetained: (run: UnflushedRun) => boolean): readonly UnflushedRun[] {
+    if (this.#unflushed.every(isRetained)) return this.#unflushed
+    this.#unflushed = this.#unflushed.filter(isRetained)
+    this.version++
+    return this.#unflushed
+  }
+
+  /** Deletes runs that exceed the age or size limit. Call this every second. */
+  sweep(now: number): void {
+    this.#retention.sweep(now)
+  }
+
+  // --- flushing
+
+  get unflushed(): readonly UnflushedRun[] {
+    return this.#unflushed
+  }
+
+  /** Reads the stored values that `takeOps` updates. */
+  async load(): Promise<void> {
+    await this.counts.load()
+    await this.successes.load()
+  }
+
+  /**
+   * Returns the writes for the next synced batch of a flush. Call `load` first, and `stored` after the write. `seq` is
+   * the last journal blob with an applied change.
+   */
+  takeOps(seq: number): { ops: StoreOp[]; stored: () => void } {
+    const taken = [...this.#unflushed]
+    const ops: StoreOp[] = []
+    for (const run of taken) this.#put(run, ops)
+    const successes = this.successes.takeOps()
+    ops.push(...successes.ops)
+    ops.push(...this.counts.takeOps(), ...this.startNodes.takeOps(), ...this.owners.takeOps())
+    this.#countedSeq = seq
+    ops.push(this.#metaOp())
+    const stored = (): void => {
+      successes.stored()
+      const written = new Set(taken)
+      this.#unflushed = this.#unflushed.filter(run => !written.has(run))
+      this.version++
+      this.#retention.enforceTaskLimits(taken)
+    }
+    return { ops, stored }
+  }
+
+  #put({ kind, place, value }: Pick<UnflushedRun, 'kind' | 'place' | 'value'>, ops: StoreOp[]): void {
+    ops.push({ type: 'put', key: historyKey(kind, place), value })
+    ops.push({
+      type: 'put',
+      key: historyTaskKey(decodePosition(place)),
+      value: Uint8Array.of(kind >> 8, kind & 255),
+    })
+    this.#retention.added(kind, place, value)
+  }
+
+  #metaOp(): StoreOp {
+    const meta: HistoryMeta = {
+      countedSeq: this.#countedSeq,
+      classes: Object.fromEntries(this.classes),
+      hasSuccesses: this.#retention.hasSuccesses,
+    }
+    return { type: 'put', key: HISTORY_META_KEY, value: toChecksummedJson(meta) }
+  }
+
+  // --- notes
+
+  /** Writes a run's notes within a second. The `notes` callback is evaluated at that time. */
+  queueNotes(place: Omit<HistoryPosition, 'endedAt'>, notes: () => RunNotes, isLast: boolean): void {
+    // Skipping is safe, because a run's final notes include all earlier ones.
+    if (!isLast && this.#notes.size >= OPEN_NOTES_MAX) return
+    this.#notes.set(nameOf(place), { place, notes })
+    this.#writeSoon()
+  }
+
+  #writeSoon(): void {
+    this.#notesTimer ??= this.#clock.setTimer(NOTES_WRITE_DELAY_MS, () => {
+      this.#notesTimer = undefined
+      this.writeNotes(NOTES_PER_WRITE).catch(() => undefined)
+    })
+  }
+
+  /**
+   * Writes the pending notes. The default is a single batch, because shutdown has little time. Callers may ignore
+   * errors, because a store failure stops the engine.
+   */
+  async writeNotes(batchSize = Number.POSITIVE_INFINITY): Promise<void> {
+    const names = [...this.#notes.keys()]
+    for (let at = 0; at < names.length; at += batchSize)
+      await this.#writeNotesBatch(names.slice(at, at + batchSize), at + batchSize >= names.length)
+    if (this.#unjournaled.size > 0) await this.#writeUnjournaled()
+  }
+
+  async #writeUnjournaled(): Promise<void> {
+    const taken = this.#unjournaled
+    this.#unjournaled = new Set()
+    const runs = this.#unflushed.filter(run => taken.has(run))
+    for (let at = 0; at < runs.length; at += RUNS_PER_WRITE)
+      await this.adopt(runs.slice(at, at + RUNS_PER_WRITE), [], true)
+    this.#filterUnflushed(run => !taken.has(run))
+  }
+
+  /**
+   * Writes the current notes of these runs. The last batch is synced, because no later write is guaranteed to follow.
+   */
+  async #writeNotesBatch(names: readonly string[], isLast: boolean): Promise<void> {
+    const taken = names.map(name => this.#notes.get(name))
+    const written: WrittenNotes[] = []
+    for (const { place, notes } of taken.filter(unflushed => unflushed !== undefined)) {
+      const key = notesKey(place, this.startNodes.own)
+      written.push({ range: place.range, key, value: encodeNotes(await this.#withEarlier(key, notes())) })
+    }
+    this.onNotesWritten(written, [])
+    const extraOps = [...this.startNodes.takeOps(), ...this.owners.takeOps()]
+    await this.#store.write([...written.map(putOf), ...extraOps], isLast)
+    for (const [i, name] of names.entries()) if (this.#notes.get(name) === taken[i]) this.#notes.delete(name)
+  }
+
+  /**
+   * Prepends the stored notes. If a run was evicted between attempts, its in-memory notes lack the earlier attempts.
+   */
+  async #withEarlier(key: Uint8Array, notes: RunNotes): Promise<RunNotes> {
+    const first = notes.attempts[0]?.attempt ?? 1
+    if (first <= 1) return notes
+    const [value] = await this.#store.getMany([key])
+    const before = value && tryDecode(() => decodeNotes(value))
+    if (before === undefined) return notes
+    const earlier = before.attempts.filter(({ attempt, end }) => attempt < first && end !== 'open')
+    const firstLine = notes.lines[0]?.at ?? Number.POSITIVE_INFINITY
+    return {
+      ...notes,
+      attempts: [...earlier, ...notes.attempts].slice(-ATTEMPTS_MAX),
+      lines: [...before.lines.filter(({ at }) => at < firstLine), ...notes.lines],
+    }
+  }
+
+  /** Returns this process's notes for the run, if they have not been written yet. */
+  pendingNotes(place: Omit<HistoryPosition, 'endedAt'>): RunNotes | undefined {
+    return this.#notes.get(nameOf(place))?.notes()
+  }
+
+  /** Stores notes received from a range's owner. */
+  async adoptNotes(notes: readonly WrittenNotes[]): Promise<void> {
+    await this.#store.write(notes.map(putOf), false)
+  }
+
+  /** Stores runs from another replica. `extraOps` are written in the same batch. */
+  async adopt(
+    runs: readonly Pick<UnflushedRun, 'kind' | 'place' | 'value'>[],
+    extraOps: readonly StoreOp[],
+    sync = false,
+  ): Promise<void> {
+    const keys = runs.map(({ kind, place }) => historyKey(kind, place))
+    const known = await this.#store.getMany(keys)
+    const ops: StoreOp[] = [...extraOps]
+    for (const [i, run] of runs.entries()) if (known[i] === undefined) this.#put(run, ops)
+    if (ops.length > 0) await this.#store.write([...ops, this.#metaOp()], sync)
+    if (known.includes(undefined)) this.onAdopted()
+  }
+
+  /** Writes the remaining notes. Everything else can be recovered from the journal. */
+  async stop(): Promise<void> {
+    this.#retention.stop()
+    this.#notesTimer?.cancel()
+    await this.writeNotes()
+  }
+}
+
+const NO_INSTANTS: readonly number[] = Object.freeze([])
+
+function nameOf({ range, instant, id }: Omit<HistoryPosition, 'endedAt'>): string {
+  return `${range} ${instant} ${id}`
+}
+
+function putOf({ key, value }: WrittenNotes): StoreOp {
+  return { type: 'put', key, value }
+}

@@ -1,0 +1,341 @@
+/**
+ * Flushes the live records of the oldest journal segment to the index, and then deletes the segment. The order matters:
+ *
+ * - Segments are flushed oldest first.
+ * - A record is written only after its changes are synced, so the index is never ahead of the journal.
+ * - A record's t/ key, its d/ key and the deletion of its old d/ key are in one batch.
+ * - The last batch contains the version vector and is synced. The store port guarantees that this syncs earlier batches
+ *   too.
+ * - The blobs are deleted last.
+ *
+ * Records are written in chunks, so that journal commits can run in between. A crash between chunks leaves the index
+ * ahead of its version vector. That is safe, because replay skips the changes that a record already includes.
+ */
+
+import { type CarillonError, isTransientStoreError, storeFailed } from '../../errors.ts'
+import { ByteWriter } from '../../lib/bytes.ts'
+import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
+import type { KeyRange, StoreOp } from '../../ports/store.ts'
+import type { RecentResults } from './history/recent-results.ts'
+import type { NewestIds, NextDue } from './index-bounds.ts'
+import type { Journal, JournalSegment } from './journal.ts'
+import { dueKey, journalKey, keysOfRange, META_KEY, taskKey } from './keys.ts'
+import type { Memtable, UnflushedRecords } from './memtable.ts'
+import { encodeMeta, type Meta } from './meta.ts'
+import { encodeSnapshot } from './record-codec.ts'
+import type { RetryingStore } from './retrying-store.ts'
+
+const CHUNK_RECORDS = 500
+const CHUNK_BYTES = 1024 * 1024
+/** The number of recent chunks whose records are tracked. An index read that overlaps more chunks is repeated. */
+const TRACKED_CHUNKS_MAX = 8
+
+interface IndexFlusherParts<R extends Run> {
+  readonly store: Pick<RetryingStore, 'write' | 'clear'>
+  readonly journal: Journal
+  readonly unflushed: UnflushedRecords<R>
+  readonly memory: Memtable<R>
+  readonly history: RecentResults
+  readonly meta: Meta
+  readonly clearing: RangeClearing
+  readonly newest: NewestIds
+  readonly nextDue: NextDue
+  /** Returns true if this segment and all older ones have no deferred changes. Otherwise starts applying them. */
+  isSegmentApplied(segment: number): boolean
+  /** Returns the writes for actors that are not on disk yet, because a batch may refer to them. */
+  actorOps(): StoreOp[]
+  /** Returns the writes that persist the version vectors and the request log before the segment is deleted. */
+  segmentOps(segment: JournalSegment): StoreOp[]
+  /** Called after a record was written to the index. The record may have changed since it was encoded. */
+  onFlushed(record: TaskRecord<R>): void
+  failed(error: CarillonError): void
+  /** Called when a flush ends, so that the next one can start and waiting callers can resume. */
+  done(): void
+}
+
+export class IndexFlusher<R extends Run> {
+  readonly #parts: IndexFlusherParts<R>
+  readonly #out = new ByteWriter(4096)
+  #running: Promise<void> | undefined
+  #stopped = false
+  #writing: Set<TaskRecord<R>> = new Set()
+  /** The chunk or the last batch that is being written. */
+  #batch: Promise<unknown> | undefined
+  /** The records of the most recent consecutive chunks. The last one is batch number `count`. */
+  #chunks: Array<readonly TaskRecord<R>[]> = []
+  /** The number of batches written. Readers compare it to detect a concurrent flush. */
+  count = 0
+
+  constructor(parts: IndexFlusherParts<R>) {
+    this.#parts = parts
+  }
+
+  get busy(): boolean {
+    return this.#running !== undefined
+  }
+
+  /** True while a chunk with this record is being written. */
+  isWriting(record: TaskRecord<R>): boolean {
+    return this.#writing.has(record)
+  }
+
+  /** Whether a flush may have written any of these records since `this.count` had the given value. */
+  mayHaveChanged(count: number, places: ReadonlyArray<{ readonly id: string }>): boolean {
+    const since = this.count - count
+    if (since === 0) return false
+    if (since > this.#chunks.length) return true
+    const ids = new Set(places.map(({ id }) => id))
+    return this.#chunks.slice(-since).some(chunk => chunk.some(({ id }) => ids.has(id)))
+  }
+
+  /** Resolves when the batch in flight is written, so that readers need not wait for a whole segment. */
+  async batchWritten(): Promise<void> {
+    await this.#batch?.catch(() => undefined)
+  }
+
+  /** Starts a flush if one is due and none is running. */
+  start(): void {
+    const { clearing } = this.#parts
+    if (this.#running !== undefined || this.#stopped) return
+    if (!clearing.isDue && this.#nextSegment() === undefined) return
+    this.#running = this.#run()
+      .catch((error: unknown) => {
+        if (this.#stopped && isTransientStoreError(error)) return
+        this.#parts.failed(storeFailed('Cannot write tasks from memory to storage', error))
+      })
+      .finally(() => {
+        this.#running = undefined
+        this.#batch = undefined
+        this.#parts.done()
+      })
+  }
+
+  #nextSegment(): JournalSegment | undefined {
+    const { journal, isSegmentApplied } = this.#parts
+    const segment = journal.oldestFlushable
+    return segment !== undefined && isSegmentApplied(segment.number) ? segment : undefined
+  }
+
+  /** Resolves when no flush is running. The next flush starts only at the end of a turn. */
+  async idle(): Promise<void> {
+    while (this.#running !== undefined) await this.#running
+  }
+
+  /** Prevents further chunks from being written. */
+  stop(): void {
+    this.#stopped = true
+  }
+
+  /** Flushes a single segment, so that callers of `idle` can run between segments. */
+  async #run(): Promise<void> {
+    const { unflushed: unspilled } = this.#parts
+    await this.#clearDeletedRanges()
+    const segment = this.#nextSegment()
+    if (segment === undefined || this.#stopped) return
+    await this.#drainJournal()
+    const records = unspilled.listOf(segment.number)
+    for (let at = 0; at < records.length && !this.#stopped; )
+      at = await this.#trackBatch(this.#writeChunk(records, at))
+    // Ranges deleted meanwhile are cleared before this segment's last batch.
+    await this.#clearDeletedRanges()
+    if (this.#stopped) return
+    await this.#trackBatch(this.#writeLastBatch(segment))
+  }
+
+  #trackBatch<T>(batch: Promise<T>): Promise<T> {
+    this.#batch = batch
+    return batch
+  }
+
+  /** Records a completed batch. Without `chunk`, the batch may have changed any record. */
+  #onBatchWritten(chunk?: readonly TaskRecord<R>[]): void {
+    this.count++
+    this.#chunks = chunk === undefined ? [] : [...this.#chunks.slice(1 - TRACKED_CHUNKS_MAX), chunk]
+  }
+
+  /** Clears deleted ranges before any later record is written. */
+  async #clearDeletedRanges(): Promise<void> {
+    const { clearing, store } = this.#parts
+    while (clearing.isDue && !this.#stopped) {
+      const ranges = clearing.pending
+      await this.#writeRunHistory()
+      await clearing.clearRanges(ranges, store, () => this.#onBatchWritten())
+    }
+  }
+
+  /**
+   * Syncs the journal and writes the run history. This must precede clearing a range, because replay needs the records
+   * to rebuild the history.
+   */
+  async #writeRunHistory(): Promise<void> {
+    const { store, journal, history } = this.#parts
+    const { runHistory: past } = history
+    if (past === undefined) return this.#drainJournal()
+    await past.load()
+    const { ops, stored } = past.takeOps(journal.appendedSeq)
+    await this.#drainJournal()
+    await store.write(ops, true)
+    stored()
+  }
+
+  /** Waits for the journal to sync. Unlike API calls, a flush does not time out on a full disk. */
+  async #drainJournal(): Promise<void> {
+    for (;;) {
+      try {
+        return await this.#parts.journal.drain()
+      } catch (error) {
+        if (this.#stopped || !isTransientStoreError(error)) throw error
+      }
+    }
+  }
+
+  /** Writes a chunk of the records, and returns where the next begins. */
+  async #writeChunk(records: readonly TaskRecord<R>[], from: number): Promise<number> {
+    const { store, unflushed: unspilled, memory, actorOps, onFlushed: spilled } = this.#parts
+    const ops: StoreOp[] = []
+    const chunk: TaskRecord<R>[] = []
+    let bytes = 0
+    let at = from
+    for (; at < records.length && chunk.length < CHUNK_RECORDS && bytes < CHUNK_BYTES; at++) {
+      const record = records[at] as TaskRecord<R>
+      if (!memory.has(record)) continue
+      unspilled.remove(record)
+      bytes += this.#put(record, ops)
+      chunk.push(record)
+    }
+    if (chunk.length === 0) return at
+    this.#writing = new Set(chunk)
+    await this.#drainJournal()
+    await store.write([...actorOps(), ...ops], false)
+    this.#onBatchWritten(chunk)
+    this.#writing = new Set()
+    for (const record of chunk) if (!record.gone) spilled(record)
+    return at
+  }
+
+  /** Adds the operations that bring the index's copy of a record up to date. Returns their size, roughly. */
+  #put(record: TaskRecord<R>, ops: StoreOp[]): number {
+    const { range, id } = record
+    this.#parts.newest.raiseBound(range, id)
+    const indexedDue = this.#indexedDueOf(record)
+    const value = encodeSnapshot(this.#out, record)
+    const due = this.#parts.memory.dueOf(record)
+    ops.push({ type: 'put', key: taskKey(range, id), value })
+    if (due !== indexedDue) {
+      if (Number.isFinite(indexedDue)) ops.push({ type: 'del', key: dueKey(range, indexedDue, id) })
+      if (due !== NEVER) {
+        this.#parts.nextDue.lowerBound(range, due)
+        ops.push({ type: 'put', key: dueKey(range, due, id), value: NO_VALUE })
+      }
+    }
+    record.indexedDue = due
+    return value.length + 64
+  }
+
+  /**
+   * Returns the due time under which the ID is indexed. In a mesh, a dropped record can return, and then takes over its
+   * tombstone's keys.
+   */
+  #indexedDueOf(record: TaskRecord<R>): number {
+    const { memory } = this.#parts
+    if (!memory.replicated) return record.indexedDue
+    const key = memory.keyOf(record)
+    const tombstone = memory.tombstones.get(key)
+    if (tombstone === undefined) return record.indexedDue
+    memory.tombstones.delete(key)
+    return tombstone.indexedDue
+  }
+
+  /**
+   * Writes the last batch, with deletions, recent results, run history, the version vector and the new start of the
+   * journal.
+   */
+  async #writeLastBatch(segment: JournalSegment): Promise<void> {
+    const { store, journal, memory, history, meta } = this.#parts
+    const { tombstones } = memory
+    const ops: StoreOp[] = []
+    const ended: TaskRecord<R>[] = []
+    await history.runHistory?.load()
+    for (const record of tombstones.values()) {
+      if (record.segment > segment.number) continue
+      ended.push(record)
+      ops.push({ type: 'del', key: taskKey(record.range, record.id) })
+      if (Number.isFinite(record.indexedDue)) {
+        ops.push({ type: 'del', key: dueKey(record.range, record.indexedDue, record.id) })
+      }
+      // Both keys are being deleted, so a new record with this ID must write them again.
+      record.indexedDue = Number.NaN
+    }
+    const results = history.takeOps(this.#out)
+    const past = history.runHistory?.takeOps(journal.appendedSeq)
+    ops.push(...results.ops, ...(past?.ops ?? []))
+    const journalFrom = segment.lastSeq + 1
+    ops.push(...this.#parts.segmentOps(segment))
+    ops.push({ type: 'put', key: META_KEY, value: encodeMeta({ ...meta, journalFrom }) })
+    await this.#drainJournal()
+    await store.write([...this.#parts.actorOps(), ...ops], true)
+    this.#onBatchWritten()
+    results.stored()
+    past?.stored()
+    for (const record of ended) {
+      const key = memory.keyOf(record)
+      if (tombstones.get(key) === record) tombstones.delete(key)
+    }
+    journal.dropOldest()
+    await store.clear({ gte: journalKey(segment.firstSeq), lt: journalKey(journalFrom) })
+  }
+}
+
+const NO_VALUE = new Uint8Array(0)
+
+// --- Tracks deleted ranges, whose index entries must be ignored until they are cleared. A range is cleared after its
+// deletion is synced to the journal, and before any newer record is flushed. Clearing it again after a crash is safe:
+// segments are flushed in order, so all newer records are still in the journal.
+
+const RANGE_KEY_PREFIXES = ['t', 'd', 'e', 'r'] as const
+
+interface Clearable {
+  clear(range: KeyRange): Promise<void>
+}
+
+export class RangeClearing {
+  /** The number of pending deletions of each range. */
+  readonly #pending = new Map<number, number>()
+
+  get isDue(): boolean {
+    return this.#pending.size > 0
+  }
+
+  /** Whether the range's index entries must be ignored. */
+  has(range: number): boolean {
+    return this.#pending.has(range)
+  }
+
+  add(range: number): void {
+    this.#pending.set(range, (this.#pending.get(range) ?? 0) + 1)
+  }
+
+  /** A snapshot of the pending deletions. */
+  get pending(): ReadonlyMap<number, number> {
+    return new Map(this.#pending)
+  }
+
+  /** Clears ranges that were pending before the journal was synced; calls `changed` after each. */
+  async clearRanges(
+    ranges: ReadonlyMap<number, number>,
+    store: Clearable,
+    changed: () => void,
+  ): Promise<void> {
+    for (const [range, times] of ranges) {
+      await clearRange(store, range)
+      // The range may have come back meanwhile, and been deleted once more.
+      if (this.#pending.get(range) === times) this.#pending.delete(range)
+      changed()
+    }
+  }
+}
+
+/** Deletes a range's tasks, due times and recent results from the index. */
+export async function clearRange(store: Clearable, range: number): Promise<void> {
+  for (const letter of RANGE_KEY_PREFIXES) await store.clear(keysOfRange(letter, range))
+}

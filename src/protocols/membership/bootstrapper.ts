@@ -1,0 +1,335 @@
+/**
+ * Decides when a new member participates in bootstrapping a mesh, and when it proposes. The Paxos protocol itself is in
+ * bootstrap-paxos.ts. A "fresh" member is one that belongs to no mesh yet.
+ *
+ * A member proposes when all `expect` members are connected, or after a wait if a majority is connected. The lowest
+ * member ID proposes first, and the others follow with jitter. A member first searches for an existing mesh. If it
+ * finds one, it asks to join instead.
+ */
+
+import type { Network } from '../../ports/network.ts'
+import type { Random } from '../../ports/random.ts'
+import {
+  type BootstrapDecision,
+  type BootstrapEffect,
+  type BootstrapMessage,
+  BootstrapPaxos,
+  type BootstrapState,
+  markUnreplicatedIf,
+} from './bootstrap-paxos.ts'
+import type { Members } from './members.ts'
+import type { FreshPeer, MemberHello, RejectionCode } from './messages.ts'
+import type { MembershipOptions } from './options.ts'
+import type { Peers } from './peers.ts'
+import type { MembershipDisk } from './persistence.ts'
+import { bootstrapQuorum, type Timings } from './timings.ts'
+import type { MemberRecord, StoreId } from './view.ts'
+
+interface BootstrapperParts {
+  readonly random: Random
+  readonly members: Members
+  readonly peers: Peers
+  readonly disk: MembershipDisk
+  readonly search: Pick<MeshSearch, 'mayBootstrap'>
+  send(node: string, message: BootstrapMessage): void
+}
+
+interface BootstrapperActions {
+  decided(value: BootstrapDecision): void
+  refused(code: RejectionCode, reason: string): void
+}
+
+interface BootstrapperOptions {
+  readonly self: StoreId
+  readonly expect: number
+  readonly ranges: number
+  readonly replicas: number
+  readonly isAdoptable?: boolean | undefined
+  readonly timings: Timings
+  /**
+   * True if `join` addresses are configured. They may lead to an existing mesh, so even `expect: 1` waits before
+   * bootstrapping.
+   */
+  readonly seeded: boolean
+}
+
+export class Bootstrapper {
+  readonly #options: BootstrapperOptions
+  readonly #parts: BootstrapperParts
+  readonly #actions: BootstrapperActions
+  readonly #paxos: BootstrapPaxos
+  /** Addresses of the fresh members learned from hellos. */
+  readonly #addresses = new Map<StoreId, readonly string[]>()
+  readonly #startedAt: number
+  #changedAt: number
+  #proposeAt: number | undefined
+  #stopped = false
+
+  constructor(
+    parts: BootstrapperParts,
+    options: BootstrapperOptions,
+    actions: BootstrapperActions,
+    state: BootstrapState | undefined,
+    now: number,
+  ) {
+    this.#parts = parts
+    this.#options = options
+    this.#actions = actions
+    this.#paxos = new BootstrapPaxos(options.self, options.expect, state)
+    this.#startedAt = now
+    this.#changedAt = now
+  }
+
+  get expect(): number {
+    return this.#options.expect
+  }
+
+  /** Number of connected fresh members, including this one. */
+  get connectedCount(): number {
+    return this.#freshPeers().length + 1
+  }
+
+  /** True once this member has made a Paxos promise. It may then join only a mesh with the same `expect`. */
+  get hasPromised(): boolean {
+    return this.#paxos.hasPromised
+  }
+
+  /** True if this member has made no promise and knows no other fresh member. */
+  get isAlone(): boolean {
+    return !this.hasPromised && this.#paxos.seen.size === 1
+  }
+
+  get stopped(): boolean {
+    return this.#stopped || this.#paxos.hasTooManyParticipants
+  }
+
+  /** Returns the other known fresh members, for the hello message. */
+  fresh(): FreshPeer[] {
+    return [...this.#paxos.seen]
+      .filter(store => store !== this.#options.self)
+      .map(store => ({ store, addresses: this.#addresses.get(store) ?? [] }))
+  }
+
+  /** Addresses of the known fresh members, for dialing. */
+  get addresses(): string[] {
+    return [...this.#addresses.values()].flat()
+  }
+
+  /** Handles a hello from a fresh member. */
+  onHello(hello: MemberHello, now: number): void {
+    if (hello.expect !== this.#options.expect) return
+    this.#addParticipant(hello.record.store, hello.record.addresses, now)
+    for (const { store, addresses } of hello.fresh) this.#addParticipant(store, addresses, now)
+    this.#checkParticipantLimit()
+  }
+
+  /** Stops participating, because more than `expect` fresh members were seen. */
+  stop(reason: string): void {
+    if (this.#stopped) return
+    this.#stopped = true
+    this.#actions.refused('TOO_MANY_FRESH', reason)
+  }
+
+  receive(from: StoreId, message: BootstrapMessage, now: number): void {
+    if (this.#stopped) return
+    // It is safe not to respond yet, because the proposer retries.
+    const takesPart = this.#parts.search.mayBootstrap(now)
+    this.#run(takesPart ? this.#paxos.receive(from, message) : this.#paxos.recordParticipants(from, message))
+    this.#checkParticipantLimit()
+  }
+
+  tick(now: number): void {
+    if (this.stopped) return
+    if (!this.#parts.search.mayBootstrap(now)) {
+      this.#changedAt = now
+      this.#proposeAt = undefined
+      return
+    }
+    const { expect, timings, seeded } = this.#options
+    const peers = this.#freshPeers()
+    const count = peers.length + 1
+    const all = count === expect && !(expect === 1 && seeded)
+    const settled = now - this.#changedAt >= timings.foundingSettleMs
+    const waited = now - this.#startedAt >= timings.foundingWaitMs
+    if (!settled || !(all || (waited && count >= bootstrapQuorum(expect)))) {
+      this.#proposeAt = undefined
+      return
+    }
+    const rank = peers.filter(peer => peer.store < this.#options.self).length
+    this.#proposeAt ??= now + (rank + this.#parts.random.float() * 0.5) * timings.helloMs
+    if (now < this.#proposeAt) return
+    // Schedule a retry in case messages are lost. Jitter keeps two proposers from preempting each other forever.
+    this.#proposeAt = now + (2 + this.#parts.random.float() * 2 * expect) * timings.helloMs
+    this.#run(this.#paxos.propose(this.#valueOf(peers)))
+  }
+
+  #valueOf(peers: readonly MemberRecord[]): BootstrapDecision {
+    const { expect, ranges, replicas, isAdoptable } = this.#options
+    const founders = [this.#parts.members.own, ...peers].sort((a, b) => (a.store < b.store ? -1 : 1))
+    const value = { meshId: meshIdOf(this.#parts.random), expect, ranges, replicas, founders }
+    return markUnreplicatedIf(isAdoptable, value)
+  }
+
+  #addParticipant(store: StoreId, addresses: readonly string[], now: number): void {
+    if (store === this.#options.self) return
+    if (this.#paxos.addParticipant(store)) this.#changedAt = now
+    if (this.#paxos.seen.has(store) && addresses.length > 0) this.#addresses.set(store, addresses)
+  }
+
+  #checkParticipantLimit(): void {
+    if (!this.#paxos.hasTooManyParticipants) return
+    const { expect } = this.#options
+    this.stop(
+      `found at least ${this.#paxos.seen.size} new nodes, but mesh.expect is ${expect}, so two separate meshes could form. Start only the expected number of nodes until the mesh has formed, or raise mesh.expect on all nodes`,
+    )
+  }
+
+  /** Returns the connected fresh members that have the same `expect`. */
+  #freshPeers(): MemberRecord[] {
+    const fresh: MemberRecord[] = []
+    for (const { hello, meshId } of this.#parts.peers.all) {
+      if (hello?.role !== 'node' || meshId !== undefined) continue
+      if (hello.expect === this.#options.expect) fresh.push(hello.record)
+    }
+    return fresh
+  }
+
+  #send(to: StoreId, message: BootstrapMessage): void {
+    const peer = this.#parts.peers.of(to)
+    if (peer !== undefined) this.#parts.send(peer.node, message)
+  }
+
+  /**
+   * Executes the effects, first syncing the state if it changed. Commits complete in order, so effects that wait for a
+   * sync stay ordered.
+   */
+  #run(effects: readonly BootstrapEffect[]): void {
+    const persists = effects.some(effect => effect.type === 'persist')
+    if (!persists) return this.#executeEffects(effects)
+    this.#parts.disk.putBootstrapState(this.#paxos.state)
+    this.#parts.disk.commit(() => this.#executeEffects(effects))
+  }
+
+  #executeEffects(effects: readonly BootstrapEffect[]): void {
+    for (const effect of effects) {
+      if (effect.type === 'send') this.#send(effect.to, effect.message)
+      else if (effect.type === 'decided') this.#actions.decided(effect.value)
+      else if (effect.type === 'broadcast') {
+        for (const store of this.#paxos.seen) {
+          if (store !== this.#options.self) this.#send(store, effect.message)
+        }
+      }
+    }
+  }
+}
+
+function meshIdOf(random: Random): string {
+  return Buffer.from(random.bytes(16)).toString('hex')
+}
+
+// --- Bootstraps a one-member mesh despite `join` addresses, if discovery has designated this member (the `foundsAlone`
+// option). The designation can change while the member waits.
+//
+// Invariant F6: the member first searches for a mesh, and must stay designated long enough for every live node to find
+// it. It never bootstraps after seeing an existing mesh, because that mesh may return.
+
+/** Returns the bootstrap decision for a mesh with this member as its only founder. */
+export function soloBootstrapDecision(
+  random: Random,
+  own: MemberRecord,
+  { ranges, replicas, isAdoptable }: Pick<MembershipOptions, 'ranges' | 'replicas' | 'isAdoptable'>,
+): BootstrapDecision {
+  return markUnreplicatedIf(isAdoptable, {
+    meshId: meshIdOf(random),
+    expect: 1,
+    ranges,
+    replicas,
+    founders: [own],
+  })
+}
+
+interface SoloBootstrapperOptions {
+  readonly foundsAlone: () => boolean
+  readonly timings: Pick<Timings, 'foundingAloneMs'>
+}
+
+export class SoloBootstrapper {
+  readonly #search: Pick<MeshSearch, 'mayBootstrap' | 'seesMesh'>
+  readonly #options: SoloBootstrapperOptions
+  /** The time since which `foundsAlone` has been continuously true. */
+  #since: number | undefined
+  #hasSeenMesh = false
+
+  constructor(search: Pick<MeshSearch, 'mayBootstrap' | 'seesMesh'>, options: SoloBootstrapperOptions) {
+    this.#search = search
+    this.#options = options
+  }
+
+  /** Returns true when it is time to bootstrap. Call this on every tick, because changes between calls are missed. */
+  shouldBootstrap(now: number): boolean {
+    const { foundsAlone, timings } = this.#options
+    this.#hasSeenMesh ||= this.#search.seesMesh
+    if (this.#hasSeenMesh || !foundsAlone() || !this.#search.mayBootstrap(now)) {
+      this.#since = undefined
+      return false
+    }
+    this.#since ??= now
+    return now - this.#since >= timings.foundingAloneMs
+  }
+}
+
+// --- Searches the `join` addresses for an existing mesh before this member helps to bootstrap a new one.
+//
+// Invariant F5: a member does not propose, promise or accept until the search ends, or while it sees a mesh. The search
+// ends when every address has sent a hello or failed to connect. It also ends after `foundingLookMs`, so a silent host
+// cannot block bootstrap. The trade-off is that a slower mesh is missed, and a second mesh may form.
+
+/** Number of hello intervals to wait for a connected peer's hello. Clients never send one. */
+const HELLO_WAIT_INTERVALS = 3
+
+interface MeshSearchParts {
+  readonly network: Pick<Network, 'isFirstContactPending'>
+  readonly peers: Peers
+}
+
+interface MeshSearchOptions {
+  readonly join: readonly string[]
+  readonly timings: Timings
+}
+
+export class MeshSearch {
+  readonly #parts: MeshSearchParts
+  readonly #options: MeshSearchOptions
+  readonly #startedAt: number
+  /** Once true, this stays true. Later dials do not reopen the search. */
+  #isSearchComplete = false
+
+  /** Create the search just before dialing the `join` addresses. */
+  constructor(parts: MeshSearchParts, options: MeshSearchOptions, now: number) {
+    this.#parts = parts
+    this.#options = options
+    this.#startedAt = now
+  }
+
+  mayBootstrap(now: number): boolean {
+    this.#isSearchComplete ||= this.#isDone(now)
+    return this.#isSearchComplete && !this.seesMesh
+  }
+
+  #isDone(now: number): boolean {
+    const { join, timings } = this.#options
+    if (now - this.#startedAt >= timings.foundingLookMs) return true
+    const { network, peers } = this.#parts
+    if (join.some(address => network.isFirstContactPending(address))) return false
+    for (const { hello, since } of peers.handshaking)
+      if (hello === undefined && now - since < HELLO_WAIT_INTERVALS * timings.helloMs) return false
+    return true
+  }
+
+  /** True if a member of an existing mesh is connected and could admit this member. */
+  get seesMesh(): boolean {
+    for (const peer of this.#parts.peers.all)
+      if (peer.meshId !== undefined && peer.hello?.admitted) return true
+    return false
+  }
+}

@@ -1,0 +1,60 @@
+/** Retrying a call after an error with an unknown outcome must not create a second run. */
+
+import { afterEach, expect, test } from 'vitest'
+import { type FixtureNode, MeshFixture } from './fixture.ts'
+
+let bed: MeshFixture
+
+afterEach(async () => {
+  bed.switch.heal()
+  await bed.stop()
+})
+
+/** Bootstraps a mesh and picks a task that `caller` does not own. */
+async function founded() {
+  bed = new MeshFixture(3, { routed: true })
+  bed.handle('work')
+  await bed.found()
+  const [caller] = bed.nodes as [FixtureNode]
+  const id = Array.from({ length: 100 }, (_, i) => `order-${i}`).find(
+    each => bed.ownerOf(each) !== caller,
+  ) as string
+  return { caller, owner: bed.ownerOf(id), task: { name: 'work', id } }
+}
+
+test('a retried call keeps its idempotency key on an owner that missed the first call', async () => {
+  const { caller, owner, task } = await founded()
+  const third = bed.nodes.find(node => node !== caller && node !== owner) as FixtureNode
+  third.crash()
+  await bed.advance(2000)
+  bed.switch.disturb([owner.host], [caller.host], { slower: 3000 })
+  const refused = expect(caller.api.schedule(task)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
+  await bed.clock.runUntil(() => bed.entered.length > 0, 1000)
+  // Only the owner knows that the task is running.
+  expect(bed.entered.map(({ node }) => node)).toEqual([owner.number])
+  bed.switch.partition([owner.host], [caller.host, third.host])
+  await bed.done(refused, 20_000)
+  await bed.restart(third)
+  await bed.advance(20_000)
+  await bed.done(caller.api.schedule(task), 20_000)
+  await bed.advance(5000)
+  bed.switch.heal()
+  await bed.settled()
+  await bed.advance(10_000)
+  await bed.expectConverged()
+  expect(new Set(bed.entered.map(({ key }) => key)).size).toBe(1)
+})
+
+test('a call retried after the task has finished does not run it again', async () => {
+  const { caller, task } = await founded()
+  const giveUp = new AbortController()
+  const first = caller.api.schedule(task, { signal: giveUp.signal })
+  const refused = expect(first).rejects.toMatchObject({ code: 'ABORTED' })
+  await bed.clock.runUntil(() => bed.entered.length > 0, 1000)
+  giveUp.abort()
+  await refused
+  await bed.advance(1000)
+  await bed.done(caller.api.schedule(task))
+  await bed.advance(1000)
+  expect(bed.entered).toHaveLength(1)
+})
