@@ -224,9 +224,9 @@ export class EngineNode implements MeshNode, TaskNode {
     return this.#stop('leaves', 0, async mesh => {
       // A node that was never admitted has no mesh to leave.
       if (!mesh.membership.isAdmitted) return
-      const { leave } = mesh as { readonly leave?: (limitMs: number) => Promise<void> }
+
       // A node with tasks first waits until its peers have copied all its records.
-      await (leave === undefined ? mesh.membership.leave() : leave.call(mesh, LEAVE_MS_MAX))
+      await mesh.departure.leave(LEAVE_MS_MAX)
     })
   }
 

@@ -44,9 +44,9 @@ test('findLeaks needs enough samples from the same process', () => {
 
 test('findLeaks exempts the listed collections but not similarly named ones', () => {
   const counts = [10, 100, 200, 300, 400]
-  for (const name of ['History.#byTask', 'Context.actors', 'Peers.#byNode[].hello.starts'])
+  for (const name of ['RecentResults.#byTask', 'Context.actors', 'Peers.#byNode[].hello.starts'])
     expect(findLeaks(held(name, counts))).toEqual([])
-  for (const name of ['HistoryOfMore.#byTask', 'Memory.live', 'Peers.#byNode'])
+  for (const name of ['RecentResultsOfMore.#byTask', 'Memory.live', 'Peers.#byNode'])
     expect(findLeaks(held(name, counts))).toHaveLength(1)
 })
 
