@@ -17,7 +17,7 @@ const ALLOWED_TO_GROW: readonly RegExp[] = [
   // A range's version vector retains every process that has written to it (docs/internals/replication.md).
   /^(Actors|Context|LocalChanges)\b/,
   // Recent process starts are bounded at 1000 in total and 16 per member.
-  /^Starts\.#former$|\bhello\.starts$/,
+  /^IncarnationTracker\.#former$|\bhello\.starts$/,
   // Former replica lists are retained for two days after they are retired.
   /^FormerReplicaSets\b/,
 ]
