@@ -213,13 +213,19 @@ export class ByteWriter {
     this.#position += this.#writeUtf8(text, this.#position)
   }
 
-  /** The caller must have reserved the exact byte length, or 3 bytes per character. */
+  /**
+   * Writes the text as UTF-8 at position `at`, and returns the number of bytes. The caller must have reserved the exact
+   * byte length, or 3 bytes per character.
+   */
   #writeUtf8(text: string, at: number): number {
     if (text.length <= LOOP_LENGTH_MAX && this.#asciiLoop(text, at)) return text.length
     return native.utf8Write.call(this.#bytes, text, at)
   }
 
-  /** Returns false if the string is not ASCII. The written bytes are then invalid. */
+  /**
+   * Writes the string at position `at`, one byte per character. Returns false if the string is not ASCII, in which case
+   * the written bytes are invalid.
+   */
   #asciiLoop(text: string, at: number): boolean {
     const bytes = this.#bytes
     let seen = 0
@@ -231,7 +237,7 @@ export class ByteWriter {
     return seen < 128
   }
 
-  /** The caller must have reserved 8 bytes. */
+  /** Writes a variable-length integer without checking for space. The caller must have reserved 8 bytes. */
   #varuint(value: number): void {
     const bytes = this.#bytes
     let at = this.#position
@@ -322,7 +328,10 @@ export class ByteReader {
     return numberView.getFloat64(0, true)
   }
 
-  /** Accepts only the shortest form of a number, so that equal values have equal bytes. */
+  /**
+   * Reads a variable-length integer (LEB128). Only the shortest encoding is accepted, so that equal values have equal
+   * bytes.
+   */
   varuint(): number {
     const source = this.source
     const first = source[this.#advance(1)] as number
@@ -447,7 +456,10 @@ function decodeShortAscii(b: Uint8Array, start: number, length: number): string 
   return text
 }
 
-/** Throws CorruptBytes if the count exceeds `max`, or what the remaining bytes can hold. */
+/**
+ * Reads the item count of a list. Throws CorruptBytes if the count exceeds `max`, or if that many items of `bytesEach`
+ * bytes cannot fit in the remaining input.
+ */
 export function readCount(reader: ByteReader, max: number, bytesEach: number): number {
   const count = reader.varuint()
   if (count > max) throw new CorruptBytes(`count ${count} exceeds the limit of ${max}`)

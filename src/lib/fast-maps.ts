@@ -108,7 +108,10 @@ export class ChurnMap<K, V> {
   }
 }
 
-/** This many free slots never trigger compaction, so fluctuations of a steady load cost nothing. */
+/**
+ * ChurnMap compacts its value array only when more than this many slots are free, so small changes in load cause no
+ * compaction.
+ */
 const FREE_MAX = 16_384
 
 /**

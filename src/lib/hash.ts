@@ -6,7 +6,10 @@
 
 import { GENERATED_ID_LENGTH, rangePartOf } from './id-generator.ts'
 
-/** Separator in a notice ID, after the ID of the target task. User-supplied IDs cannot contain a slash. */
+/**
+ * The separator in the ID of a notice, which is an internal message to a task: `<target task ID>/><suffix>`.
+ * User-supplied IDs cannot contain a slash.
+ */
 export const NOTICE_MARK = '/>'
 
 /** Hashes `text` from index `from` to an unsigned 32-bit integer. Only the low 8 bits of each character are used. */
@@ -40,8 +43,9 @@ export function hash32(text: string, seed = 0, from = 0): number {
 export const RANGES_MAX = 65_536
 
 /**
- * Returns the range of an ID by dividing the hash space into `ranges` equal parts. For a generated ID, only the group
- * and caller are hashed. A notice belongs to the range of its target task (model/task/notices.ts).
+ * Returns the range (shard) of a task ID, by dividing the hash space into `ranges` equal parts. For a generated ID,
+ * only the suffix is hashed, so tasks that are created together can share a range. An internal message to a task
+ * (model/task/notices.ts) belongs to that task's range.
  */
 export function rangeOf(id: string, ranges: number): number {
   const mark = id.length > GENERATED_ID_LENGTH ? id.indexOf(NOTICE_MARK) : -1
@@ -77,7 +81,9 @@ export function hash64Hex(input: Uint8Array | string, seed = 0): string {
   return hi.toString(16).padStart(8, '0') + lo.toString(16).padStart(8, '0')
 }
 
-/** All four lanes, for comparison with the published vectors. */
+/**
+ * Computes the full 128-bit MurmurHash3 as four 32-bit words. Tests compare the result with the published test vectors.
+ */
 export function hash128(
   input: Uint8Array | string,
   seed = 0,
@@ -95,7 +101,7 @@ export function hash128(
     h3 = (Math.imul(rotated(h3 ^ scrambled3(word(bytes, i + 8)), 15) + h4, 5) + 0x96cd1c35) | 0
     h4 = (Math.imul(rotated(h4 ^ scrambled4(word(bytes, i + 12)), 13) + h1, 5) + 0x32ac3b17) | 0
   }
-  // Past the end `word` reads zeros, and the scramble of 0 is 0: the tail needs no special cases.
+  // Hash the last, incomplete block. Its missing bytes are read as zeros, which do not change the hash.
   if (length > tail) {
     h1 ^= scrambled1(word(bytes, tail))
     h2 ^= scrambled2(word(bytes, tail + 4))

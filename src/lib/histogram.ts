@@ -4,7 +4,7 @@
  */
 
 const SUB_BUCKETS = 64
-/** From 2^-10 ms, about a microsecond, to 2^50 ms. */
+/** The histogram covers values from 2^-10 ms (about a microsecond) to 2^50 ms. */
 const EXPONENT_MIN = -10
 const EXPONENTS = 60
 
@@ -13,7 +13,7 @@ export class Histogram {
   #count = 0
   #max = 0
 
-  /** Negative values count as 0. */
+  /** Adds a sample. A negative value counts as 0. */
   record(value: number): void {
     const at = bucketOf(value)
     this.#counts[at] = (this.#counts[at] as number) + 1
@@ -76,7 +76,7 @@ export class Buckets {
     this.counts = new Float64Array(bounds.length + 1)
   }
 
-  /** Negative values count as 0. */
+  /** Adds a sample. A negative value counts as 0. */
   record(value: number): void {
     const { bounds, counts } = this
     let at = 0

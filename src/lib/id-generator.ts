@@ -24,24 +24,31 @@
 export const GENERATED_ID_FIRST = '0'
 export const GENERATED_ID_LENGTH = 22
 /**
- * Maximum IDs per group, except in a long list. A higher value gives larger batches but spreads a list over fewer
- * nodes.
+ * The maximum size of a group: consecutive IDs that share a suffix, and therefore a range (shard). Long task lists use
+ * larger groups. A higher value gives larger write batches but spreads the tasks over fewer nodes.
  */
 export const GROUP_IDS_MAX = 32
-/** Number of groups for a long list. More groups are used if a group would exceed LIST_GROUP_IDS_MAX. */
+/**
+ * A long list of tasks is split into this many groups, and the IDs of each group share a range (shard). More groups are
+ * used if a group would exceed LIST_GROUP_IDS_MAX.
+ */
 const LIST_GROUPS = 16
 const LIST_GROUP_IDS_MAX = 128
 /**
- * During a burst of long lists, groups grow until the IDs of the last BURST_MS fill this many groups, up to about
- * BURST_GROUP_IDS_MAX each.
+ * When many long task lists are scheduled in quick succession, more IDs share each range (shard), which makes write
+ * batches larger. The IDs of the last BURST_WINDOW_MS are spread over this many groups, of up to about
+ * BURST_GROUP_IDS_MAX IDs each.
  */
 const BURST_GROUPS = 64
 const BURST_MS = 2000
 const BURST_GROUP_IDS_MAX = 1024
 
-/** How long a group in an owned range is used, ms, so that occasional tasks do not all fall into one range. */
+/**
+ * How long `nextLocal` generates IDs in one range (shard) before it picks a range again. Without this limit, infrequent
+ * tasks would accumulate in one range.
+ */
 const LOCAL_GROUP_MS = 1000
-/** How many groups are tried to find one in an owned range. */
+/** How many ID suffixes are tried to find one that hashes to a range that the local engine owns. */
 const TRIES_MAX = 4096
 
 const TIME_LENGTH = 9
@@ -88,12 +95,15 @@ export class IdGenerator {
   /** Capacity and current size of the current group. */
   #groupCapacity = 1
   #groupCount = 0
-  /** Group capacity for the current long list, or 0 outside a long list. */
+  /**
+   * How many consecutive IDs share a suffix while a long list of tasks is being scheduled. The value is 0 at other
+   * times.
+   */
   #listGroupCapacity = 0
   /** Exponentially decaying count of the IDs in recent long lists, and the time of its last update. */
   #burstIds = 0
   #burstUpdatedAt = Number.NEGATIVE_INFINITY
-  /** The current ID suffix: mark, group and caller. */
+  /** The current ID suffix, such as `_0005ewlky`: an underscore, the group number and the caller's random ID. */
   #tail: string
   #isLocal: ((id: string) => boolean) | undefined
   #localTail = ''
@@ -115,7 +125,7 @@ export class IdGenerator {
     this.#localUntil = Number.NEGATIVE_INFINITY
   }
 
-  /** Sizes the next groups for a list of `length` tasks. */
+  /** Prepares to generate IDs for a list of `length` tasks, by choosing how many consecutive IDs share a range. */
   beginList(length: number): void {
     const isLong = length > LIST_GROUPS * GROUP_IDS_MAX
     if (!isLong && this.#listGroupCapacity === 0) return

@@ -233,7 +233,7 @@ function propertiesRule({ required = [], additionalProperties }: Rules, properti
   }
 }
 
-/** Skips the items if the array's length is already invalid. */
+/** Builds the validator for an array's length and items. If the length is invalid, the items are not checked. */
 function itemsRule({ minItems = 0, maxItems = Infinity }: Rules, rule: Rule): Rule {
   return (value, found, path = '') => {
     if (!Array.isArray(value)) return true

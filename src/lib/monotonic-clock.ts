@@ -24,7 +24,10 @@ interface MachineClocks {
   uptime(): number | undefined
 }
 
-/** Smaller wall clock jumps are ignored, because failover takes several seconds. */
+/**
+ * The smallest wall clock jump that is checked for a machine suspension. A shorter suspension is harmless, because
+ * other nodes take several seconds to take over this node's tasks.
+ */
 const JUMP_MS = 1000
 /** The possible error of an uptime in whole seconds. */
 const UPTIME_RESOLUTION_MS = 1000
@@ -36,7 +39,9 @@ const WALL_RESOLUTION_MS = 1
 
 export class MonotonicClock {
   readonly #clocks: MachineClocks
-  /** The wall clock minus the running one, at the last reading. */
+  /**
+   * The wall clock minus the system's monotonic clock, at the last reading. A change in this difference reveals a jump.
+   */
   #offset: number
   /** The uptime minus the running clock at construction. */
   readonly #uptimeOffset: number | undefined

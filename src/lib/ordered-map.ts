@@ -16,7 +16,10 @@ const chunkLengthMax = 512
 interface Chunk<V> {
   readonly keys: string[]
   readonly values: V[]
-  /** The map's epoch when this chunk was created. Snapshots taken since then may share the chunk. */
+  /**
+   * The number of snapshots that had been taken when this chunk was created. Later snapshots may share the chunk, so it
+   * must then be copied before a write.
+   */
   readonly epoch: number
 }
 

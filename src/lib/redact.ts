@@ -10,18 +10,21 @@ const URL_USER = String.raw`:\/\/[^\s:/[]{0,200}:`
 
 /** The first group of each pattern is kept, and the rest of the match is masked unless it is a placeholder. */
 const CREDENTIALS: readonly RegExp[] = [
-  // A password may contain an unescaped /, @ or space, so it extends to the last @ of its last word. A port is not a password.
+  // These two patterns match the password in `scheme://user:password@host`. A password may contain an unescaped /, @ or
+  // space, so the match extends to the last @ of its last word. A port number is not matched.
   new RegExp(String.raw`(${URL_USER})(?!password@|\d{1,5}[/?"',])\S{1,2000}(?=@)`, 'g'),
   new RegExp(
     String.raw`(${URL_USER})(?! |\d{1,5}\b)(?:(?!:\/\/)[^@\n]){1,100} (?:(?!:\/\/)\S){0,200}(?=@${HOST})`,
     'gi',
   ),
-  // Digits begin a password if a host follows the @, unless the URL is clearly an address with a path.
+  // Matches a URL password that starts like a port number, as in `://user:123/abc@host`. URLs that clearly have a port
+  // and a path, such as `://localhost:80/a@b`, are excluded.
   new RegExp(
     String.raw`((?!:\/\/(?:localhost|[\d.]+):)${URL_USER})(?!\d+\/(?:v\d\/|[#@]))\d{1,5}[/?"',](?:(?!:\/\/|",")\S){0,2000}(?=@${HOST})`,
     'gi',
   ),
-  // A user name is a token if it stands alone where the protocol has no login without a password, or if it is long and has a digit.
+  // These two patterns match a token in place of a URL's user name, as in `https://TOKEN@host`. The first covers
+  // protocols in which a real user name would need a password. The second covers any long name that contains a digit.
   /((?:https?|wss?|rediss?|nats):\/\/)[^\s:/?#@"']{1,2000}(?=:?@)/gi,
   /(:\/\/)(?=[\w.~%+=-]{0,200}\d)[\w.~%+=-]{20,2000}(?=(?::[^\s/@]{0,200})?@)/g,
   new RegExp(String.raw`(${SECRET_NAME}(?: ?= ?|": ?)")(?:\\.|[^"\\\n])+`, 'gi'),

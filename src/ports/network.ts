@@ -33,7 +33,9 @@ export type DisconnectReason = 'closed' | 'reset' | 'timeout'
 export type DialFailure = 'refused' | 'unreachable' | 'timeout' | 'rejected'
 
 export interface NetworkEvents {
-  /** `address`: the dialled address; undefined if the peer dialled. */
+  /**
+   * Called when a connection opens. `address` is the address that this node dialed, or undefined if the peer dialed.
+   */
   connected(peer: string, address: string | undefined): void
   disconnected(peer: string, why: DisconnectReason): void
   dialFailed(address: string, why: DialFailure): void
@@ -83,14 +85,14 @@ export interface TopicEvents {
 }
 
 export interface Topics {
-  /** To be called once, before the network starts. */
+  /** Registers the event handlers. Call it once, before the network starts. */
   listen(events: TopicEvents): void
-  /** Safe to call twice. */
+  /** Starts receiving the topic's messages. Subscribing again has no effect. */
   subscribe(topic: string): void
   unsubscribe(topic: string): void
   /** Returns true if another node is known to subscribe to the topic. */
   hasSubscribers(topic: string): boolean
-  /** At most `TOPIC_BYTES_MAX` bytes. */
+  /** Sends a message of at most `TOPIC_BYTES_MAX` bytes to the topic's subscribers. */
   publish(topic: string, bytes: Uint8Array): void
 }
 

@@ -8,13 +8,16 @@
 
 export interface WorkerChannelEvents {
   frame(bytes: Uint8Array): void
-  /** `death`: how the thread or process at the other end died, if that is known. */
+  /**
+   * Called when the channel closes. `death` describes how the thread or process at the other end died, if that is
+   * known.
+   */
   closed(death?: string): void
 }
 
 export interface WorkerChannel {
   start(events: WorkerChannelEvents): void
   send(bytes: Uint8Array): void
-  /** Safe to call twice; the other side's `closed` is called. */
+  /** Closes the channel, which calls `closed` on the other side. Closing it again has no effect. */
   close(): void
 }

@@ -1,29 +1,31 @@
 /**
  * Binary encoding of changes. A change is a partial task record, and is the unit that is journaled and replicated.
- * Every modification of a record is expressed as a change. Changes can be merged in any order, provided that each
- * actor's changes stay in sequence (see merge.ts).
+ * Every modification of a record is expressed as a change. Changes can be merged in any order, provided that the
+ * changes of each actor (writer) stay in sequence (see merge.ts).
  *
  * Layout: u8 flags, followed by one section per flag.
- *   DEFINITION: f64 life (generation), u8 firstLife, varuint rev, f64 hlc, lenBytes definition (contains the id)
- *   otherwise:  ascii id, f64 life
- *   VERSION:    varuint rev, f64 hlc. With FOREIGN_ACTOR, the 8-byte start id of the version's actor follows.
- *   REGISTER:   u8 value (0 resumed, 1 paused, 2 cancelled), varuint rev, f64 hlc
- *   TIMES:      f64 next, varuint fired, f64 lastAt, f64 closed
- *   RUNS:       varuint count, runs
- *   REQUEST:    8 bytes caller, varuint n, utf8 response (the request id of a call other than `schedule`)
- *   DROPPED:    no data. The task has ended, and its record can be deleted.
+ *
+ * - Definition: f64 life (generation), u8 firstLife, varuint rev, f64 hlc, lenBytes definition (contains the id).
+ * - If there is no definition: ascii id, f64 life.
+ * - Version: varuint rev, f64 hlc. With FOREIGN_ACTOR_FLAG, the 8-byte start id of the version's actor follows.
+ * - Pause or cancel: u8 value (0 resumed, 1 paused, 2 cancelled), varuint rev, f64 hlc.
+ * - Times: f64 next, varuint fired, f64 lastAt, f64 closed.
+ * - Runs: varuint count, runs.
+ * - Request: 8 bytes caller, varuint n, utf8 response (the request id of a call other than `schedule`).
+ * - Task ended: no data. The record can be deleted.
  *
  * A version without an explicit actor belongs to the actor that wrote the change.
  *
- * TIMES, RUNS and DROPPED apply to one version of the definition, which DEFINITION or VERSION identifies. Most tasks
- * have only one version, so the first version is implied if both sections are absent. This means the writing actor's
- * first version or, for a generated id, the only possible first version.
+ * The times, the runs and the end of the task apply to one version of the definition, which the definition or version
+ * section identifies. Most tasks have only one version, so the first version is implied if both sections are absent.
+ * This means the writing actor's first version or, for a generated id, the only possible first version.
  *
  * Run layout: u8 state and flags, f64 instant, varuint attempt, varuint fence, f64 startedAt, f64 endedAt or retryAt,
  * lenBytes body, followed by one section per flag.
- *   REDRIVEN:      varuint retry round, varuint attempts in earlier rounds
- *   RETURNED:      varuint number of requeued attempts
- *   OTHER_VERSION: varuint rev, f64 hlc, 8-byte start id. A single 0 means an unspecified first version.
+ *
+ * - Retried manually: varuint retry round, varuint attempts in earlier rounds.
+ * - Requeued: varuint number of requeued attempts.
+ * - Other version: varuint rev, f64 hlc, 8-byte start id. A single 0 means an unspecified first version.
  *
  * If the state is HAS_STEPS, the real state follows in a second u8, and the run ends with its new step entries
  * (steps.ts). If that second u8 is STEPS_ONLY, only the instant and the steps follow, because the actor that executes
@@ -86,7 +88,10 @@ export interface Update<R extends Run = Run> {
   readonly register?: 'paused' | 'cancelled'
   readonly times?: boolean
   readonly runs?: readonly R[]
-  /** Runs whose new steps are written without their state, because another actor may be executing them. */
+  /**
+   * Runs for which only the new workflow steps are written. Their state is omitted, because another node may be
+   * executing the run and writing that state.
+   */
   readonly news?: readonly R[]
   readonly request?: RequestMark | undefined
   readonly dropped?: boolean
@@ -172,7 +177,10 @@ function writeSteps(out: ByteWriter, { instant, manual, steps }: Run): void {
   steps.markJournaled()
 }
 
-/** Returns the flags of the VERSION section, or 0 if the reader can infer that the first version is meant. */
+/**
+ * Returns the flags that announce the change's version section. Returns 0 if the section can be omitted, because the
+ * reader can infer that the task's first version is meant.
+ */
 function versionFlags(record: TaskRecord, writer: ChangeWriter): number {
   const isOwn = record.actor === writer.actor
   if (record.rev === 1 && (isOwn || record.definition.isGenerated)) return 0
@@ -197,13 +205,20 @@ function writeRegister(out: ByteWriter, record: TaskRecord, register: 'paused' |
   out.f64(version.hlc)
 }
 
-/** A decoded change. In its versions, the placeholder actor WRITER stands for the actor that wrote the change. */
+/**
+ * A decoded change to a task record. The bytes do not name the change's own author, so its versions refer to that
+ * author by the placeholder CHANGE_AUTHOR.
+ */
 export interface Change {
   readonly id: string
+  /** The task's generation, which increases when the id of an ended task is reused. */
   readonly life: number
   readonly firstLife: boolean
   readonly definition: Definition | undefined
-  /** The definition version that the change applies to. Undefined means the generation's first version. */
+  /**
+   * The version of the task definition that the change applies to. Undefined means the version with which the task was
+   * created.
+   */
   readonly version: Version | undefined
   readonly register: { readonly what: Register; readonly rev: number; readonly hlc: number } | undefined
   readonly times: Times | undefined
@@ -212,13 +227,16 @@ export interface Change {
   /** Runs for which the change carries only new steps and no state. */
   readonly news: readonly Run[]
   readonly request: RequestMark | undefined
+  /** True if the task has ended, so its record can be deleted. */
   readonly dropped: boolean
 }
 
 export interface Times {
   readonly next: number
+  /** The number of occurrences that have become runs so far. */
   readonly fired: number
   readonly lastAt: number
+  /** Every scheduled occurrence up to this time has finished. */
   readonly closed: number
 }
 

@@ -12,7 +12,7 @@ export const RESERVED_NAME_SUFFIX = '/needs-a-newer-carillon'
 // reserved handler name. The wrapper also marks the record's `next` as a time to check, not an occurrence (engine/runs/schedule-exceptions.ts).
 
 const WRAPPER_PREFIX = '{"kind":"every","from":"completion","everyMs":1,"anchor":0,"is":'
-/** Matches L-3, LW and 15W. */
+/** Matches the Quartz day-of-month syntax in a cron pattern, such as `L-3`, `LW` or `15W`. */
 const QUARTZ_DAYS = /\b(?:l-\d|lw|\d+w)/i
 
 /** The stored handler name and schedule text of a recurring task. */
@@ -40,7 +40,8 @@ export function decodeHandlerName(name: string): string {
   return name.endsWith(RESERVED_NAME_SUFFIX) ? name.slice(0, -RESERVED_NAME_SUFFIX.length) : name
 }
 
-// --- An at-least-once run has no fencing token, so its `fence` field stores its crash mark (engine/runs/crash-marks.ts).
+// --- Crash marks record that a run is suspected of crashing its worker (engine/runs/crash-marks.ts). The mark is
+// stored in the run's `fence` field, which at-least-once runs do not otherwise use.
 
 export const CRASH_MARK = { none: 0, isolated: 1, poison: 2 } as const
 

@@ -78,7 +78,7 @@ interface DefinitionExtras {
   readonly parent?: ParentRun | undefined
   /** The id of a failed child task. If that child can be retried, it is retried instead of running this task. */
   readonly again?: string | undefined
-  /** The retry round in which the child named by `again` failed. Absent means 0. */
+  /** How often the failed child task (`again`) had been retried manually before this failure. Absent means 0. */
   readonly againRound?: number | undefined
   /** For a cleanup task, the cancelled run whose handler is replayed to execute its compensations. */
   readonly cleansUp?: CancelledRun | undefined

@@ -41,7 +41,10 @@ export function followUpIdPrefix(runId: string): string {
   return runId.length <= RUN_ID_LENGTH_MAX ? runId : `${runId.slice(0, 60)}..${hashText(runId)}`
 }
 
-/** Returns the id prefix shared by all child tasks that the run starts in the given step generation. */
+/**
+ * Returns the id prefix of a workflow run's child tasks. `generation` counts the workflow's restarts, so each restart
+ * gets new child ids.
+ */
 export function childIdPrefix(runId: string, generation: number): string {
   return `${followUpIdPrefix(runId)}/c${generation}.`
 }
@@ -86,9 +89,9 @@ export function isFollowUpId(id: string): boolean {
 }
 
 /**
- * Returns the request number of a follow-up's outbox copy. A follow-up is created twice: first in the outbox of its
- * run's range, and then in the range of its own id. The offset keeps the second request from being mistaken for a
- * duplicate of the first.
+ * Returns the request number for the temporary outbox copy of a follow-up (a task that a handler schedules). The
+ * follow-up is first stored in an outbox next to the run, and then created in the range of its own id. The two writes
+ * need different numbers, or the second would be dropped as a duplicate.
  */
 export function outboxRequestNumber(requestNumber: number): number {
   return requestNumber + 2 ** 32

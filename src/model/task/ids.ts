@@ -48,7 +48,10 @@ export function backfillSourceOf(id: string): string | undefined {
 
 /** There are at most 256 ranges, so each hash slot lies within a single range. */
 const HASH_SLOTS = 256
-/** The probability that this many candidate ids all miss the slot is negligible. */
+/**
+ * How many candidate ids `findIdInSlot` tries. The probability that none of them hashes to the wanted slot is
+ * negligible.
+ */
 const TRIES_MAX = 0x1_0000
 
 /** Returns the hash slot (0 to 255) for the `inOrder` tasks of a handler and tenant. */

@@ -21,17 +21,24 @@ import { isStrict } from './policy.ts'
 import type { Run, TaskRecord } from './record.ts'
 import { isChunked } from './steps/chunks.ts'
 
-/** The revision of a loser whose definition is unknown. Its record borrows the winner's definition. */
+/**
+ * The revision number that marks an incomplete record of a task that lost a merge. That task's own definition is
+ * unknown, so the record uses the winning task's definition.
+ */
 export const PARTIAL_REV = 0
 
 /** The largest definition that fits into a notice as base64, with room for the other fields. */
 const EMBEDDED_BYTES_MAX = DEFINITION_BYTES_MAX * 0.7
 
-/** Returns true if the winning generation was created without knowledge of the losing generation. */
+/**
+ * Returns true if two tasks with the same id were created independently, for example on both sides of a partition.
+ * `winner` is the task that the merge keeps.
+ */
 export function areConcurrent(loser: TaskRecord, winner: TaskRecord): boolean {
   if (winner.outbox || isStrict(winner.definition.policy)) return false
   if (hasEnded(winner) && (winner.cancelled || triggersOf(loser).length === 0)) return false
-  // If both have an earlier generation, only a shared request id proves that the winner did not simply come later.
+  // If the winner knew of no earlier task with this id (`firstLife`), it cannot have seen the loser. Otherwise it may
+  // simply have been created later, unless both tasks come from the same request.
   return winner.firstLife || (!loser.firstLife && !hasEnded(loser) && isSameRequest(loser, winner))
 }
 
@@ -64,8 +71,8 @@ export function embeddedDefinition({ definition }: InheritanceNotice): Definitio
 }
 
 /**
- * Returns true if the notice applies to the record. The record must be the generation that the notice addresses, or
- * must have superseded that generation without a user intending it.
+ * Returns true if a user action that was lost in a merge (`notice`) should be applied to this record. The record must
+ * be the task generation that the notice addresses, or must have replaced that generation without a user intending it.
  */
 export function shouldInherit(record: TaskRecord, notice: InheritanceNotice, writtenAt: number): boolean {
   const { life, firstLife, definition, hlc } = record
@@ -109,15 +116,17 @@ export function shareRequest(a: TaskRequest, b: TaskRequest): boolean {
   return a.requestNumber === b.requestNumber && a.caller === b.caller
 }
 
-/** Returns true if the winner is a one-off task that will execute this run of the loser again. */
+/**
+ * Returns true if the task that won the merge is a one-off task that will execute this run of the discarded task again.
+ */
 function repeatsRun(loser: TaskRecord, winner: TaskRecord, { instant }: Run): boolean {
   const { at, recurring, ifAbsent } = winner.definition
   return !recurring && (at === instant || ifAbsent || isSameRequest(loser, winner))
 }
 
 /**
- * Returns the loser's unfinished manually triggered runs. The merge aborts them, and the winner's schedule would not
- * repeat them. An aborted run has no end time.
+ * Returns the unfinished, manually triggered runs of the task that a merge discarded, so that the surviving task can
+ * run them. Runs that the merge aborted are included, because they have no end time.
  */
 function triggersOf(loser: TaskRecord): Inheritance[] {
   return loser.runs
@@ -126,9 +135,9 @@ function triggersOf(loser: TaskRecord): Inheritance[] {
 }
 
 /**
- * Returns the messages to deliver to the winner. A repeated run starts without steps and with its original payload, so
- * it also needs the messages that were already consumed. Messages from before a workflow restart still have a body only
- * if they are small (steps/receipts.ts).
+ * Returns the workflow messages of a run that a merge discarded, for delivery to the surviving task. If that task
+ * repeats the run from the start (`isRepeated`), consumed messages are included. Large messages from before a workflow
+ * restart are omitted, because their bodies are no longer stored (steps/receipts.ts).
  */
 function messagesOf({ steps, endedAt }: Run, isRepeated: boolean): Inheritance[] {
   if (steps === undefined || endedAt > 0) return []
@@ -139,7 +148,10 @@ function messagesOf({ steps, endedAt }: Run, isRepeated: boolean): Inheritance[]
     .map(({ key, body }) => ({ kind: 'message', key, json: utf8Of(body) }))
 }
 
-/** Forwards child outcomes to the winner. Runs with the same id share their children, and a child reports only once. */
+/**
+ * Builds the notices that pass child task outcomes from a discarded run to the task that won the merge. Both runs share
+ * the same children, and a child reports its outcome only once.
+ */
 function childResults({ steps, instant, endedAt }: Run, winner: TaskRecord, now: number): Uint8Array[] {
   if (steps?.generation !== 0 || endedAt > 0 || !winner.firstLife) return []
   if (winner.definition.at !== instant && winner.findRun(instant) === undefined) return []

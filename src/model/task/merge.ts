@@ -58,8 +58,8 @@ export function applyChange<R extends Run>(
     record.definedN = n
   } else if (record === undefined || change.life !== record.life) return NONE
   const version = versionOf(change, record, actor)
-  // Two actors may create the same generation while only one knows of an earlier generation. Clearing `firstLife` keeps
-  // the new run ids distinct from those of the earlier generation.
+  // `firstLife` means that no earlier task had this id. If two nodes create the task concurrently and either knows of
+  // an earlier task, the flag is cleared. The new run ids then differ from those of the earlier task.
   if (definition !== undefined && !change.firstLife) record.firstLife = false
   if (definition !== undefined) mergeDefinition(record, definition, version, n, compareActors)
   if (change.register !== undefined) mergeRegister(record, change.register, options)
@@ -88,7 +88,8 @@ export function mergeRecords<R extends Run>(
   const isSame = isSameFirstVersion(into, into.definition, other, other.definition)
   // Merge the definition first, because the winning version determines which schedule position and runs are current.
   mergeDefinition(into, other.definition, other.version, other.definedN, compareActors)
-  // Two definitions from one request are one version, so changes of either apply to both.
+  // If one `schedule` request reached two nodes, both records have the same definition, so their versions are treated
+  // as equal.
   const theirs = isSame ? into.version : other.version
   const { pausedVersion, cancelVersion, timesVersion = theirs } = other
   const register = (what: 'paused' | 'resumed' | 'cancelled', { rev, hlc, actor }: Version): void =>
@@ -100,7 +101,8 @@ export function mergeRecords<R extends Run>(
   }
   const { next, fired, lastAt, closed, ended } = other
   mergeTimes(into, { next, fired, lastAt, closed }, ended, timesVersion, compareActors)
-  // Do this before merging the dots, while they still show which of the other's run states each record has seen.
+  // Find the open runs that the other replica has already finished and deleted. This must happen before the version
+  // vectors (`dots`) are merged, because they show which changes each replica has seen.
   const pruned = into.runs.filter(run => !isRunEnd(run.state) && hasPruned(other, run))
   const superset = includesAll(into, other) ? 'ours' : includesAll(other, into) ? 'theirs' : undefined
   const incomingRuns = other.runs.filter(run => !hasPruned(into, run))
@@ -137,7 +139,10 @@ export function hasEnded(record: TaskRecord): boolean {
 
 const NO_TIMES: Times = { next: NOT_YET, fired: 0, lastAt: NOT_YET, closed: NOT_YET }
 
-/** Derives a one-off task's final schedule position from its run. A final change omits it unless it is replicated. */
+/**
+ * Reconstructs the schedule counters (`fired`, `lastAt`) of a finished one-off task from its run. The change that ends
+ * such a task omits these counters unless it is replicated.
+ */
 function timesOfEnd({ definition }: TaskRecord, { runs: [run] }: Change): Times {
   if (definition.recurring || run === undefined || run.manual) return NO_TIMES
   return { ...NO_TIMES, fired: 1, lastAt: run.instant }
@@ -147,7 +152,8 @@ function timesOfEnd({ definition }: TaskRecord, { runs: [run] }: Change): Times 
 function versionOf(change: Change, record: TaskRecord, actor: number): Version {
   const { version } = change
   if (version !== undefined) return version.actor === WRITER ? { ...version, actor } : version
-  // The change implies its actor's first version, which was applied earlier. That version is current or superseded.
+  // A change without a version refers to the first definition that its author wrote. That definition is either still
+  // the record's current one, or has been replaced.
   const isCurrent = record.rev === 1 && (record.actor === actor || record.definition.isGenerated)
   return isCurrent ? record.version : SOME_FIRST
 }
@@ -187,7 +193,10 @@ function mergeDefinition<R extends Run>(
   advanceTimes(record, { ...NO_TIMES, next: definition.at }, false)
 }
 
-/** Raises the `closed` watermark of a version other than the version of the record's schedule position. */
+/**
+ * Records that all occurrences up to the time `closed` have finished, for a definition version other than the one that
+ * the record's schedule currently follows.
+ */
 function rememberClosed(
   record: TaskRecord,
   version: Version,
@@ -202,7 +211,7 @@ function rememberClosed(
   record.closedBefore = [...others, { version: of, closed }]
 }
 
-/** Returns the `closed` watermark that `rememberClosed` stored for a version. */
+/** Returns the time up to which all occurrences of another definition version are known to have finished. */
 function closedOf(record: TaskRecord, version: Version, compareActors: CompareActors): number {
   for (const each of record.closedBefore) {
     if (compareVersions(each.version, version, compareActors) === 0) return each.closed
@@ -341,7 +350,8 @@ function compareRuns(a: Run, b: Run, record: TaskRecord, compareActors: CompareA
     return -compareEndTimes(a, b, compareActors)
   }
   const [one, other] = [a.version ?? record, b.version ?? record]
-  // First versions are not compared, because they share the run id and are indistinguishable once superseded.
+  // The run of the later definition version wins. Two initial definitions (revision 1) are not compared, because they
+  // are indistinguishable once they have been replaced.
   if (one.rev > 1 || other.rev > 1) {
     const order = compareVersions(one, other, compareActors)
     if (order !== 0) return order

@@ -50,7 +50,8 @@ const LOOKBACK_WINDOWS_MS = [
 ]
 
 /**
- * Grace period before a due successor makes an occurrence count as missed. It covers timer sleeps and machine pauses.
+ * An occurrence that is less than this late does not count as missed merely because the next occurrence is also due.
+ * This allows for late timers and short process pauses.
  */
 const ON_TIME_MS = 1000
 

@@ -39,7 +39,7 @@ export interface ChildNotice {
   readonly isDead?: true
   /** The retry round of the failure. Absent means 0. */
   readonly round?: number
-  /** The parent's key for this child in the attempt that retried it. */
+  /** If the parent workflow retried this child task, the step key under which the parent now expects the outcome. */
   readonly retriedAs?: string | undefined
   /** Set if the notice responds to an inquiry, in which case the parent may already have this outcome. */
   readonly isAnswer?: true
@@ -56,11 +56,17 @@ export type Inheritance =
   | { readonly kind: 'trigger'; readonly instant: number }
   | { readonly kind: 'message'; readonly key: string; readonly json: string }
 
-/** Lets a notice take effect although its target generation has ended or was superseded. It is not part of the notice's id. */
+/**
+ * Extra data for a notice that restores a user action lost in a merge. It lets the action take effect even if the
+ * target task has since ended or been recreated. The data does not affect the notice's id.
+ */
 export interface InheritanceContext {
-  /** For a trigger: the definition of the one-off target, in base64. */
+  /** When restoring a manual trigger of a one-off task, the task's definition in base64. */
   readonly definition?: string
-  /** For a cancel: its hlc, and the request that created the cancelled task if that is known. */
+  /**
+   * When restoring a cancellation, its hybrid logical clock timestamp, and the id of the request that created the
+   * cancelled task, if known.
+   */
   readonly cancelled?: { readonly hlc: number; readonly request: TaskRequest | undefined }
 }
 

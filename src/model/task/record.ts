@@ -46,7 +46,8 @@ export class Run {
   /** The number of attempts made before the current retry round. */
   earlierAttempts = 0
   /**
-   * Journaled starts that do not count as attempts, because the worker returned the run or the run resumed from a wait.
+   * The number of recorded starts that do not count toward the retry limit. A start does not count if the worker handed
+   * the run back unexecuted, or if a workflow merely resumed after a wait.
    */
   returned = 0
   /** When a `retrying` or `waiting` run continues, in epoch ms. */
@@ -85,10 +86,14 @@ export class Run {
 export class TaskRecord<R extends Run = Run> {
   readonly id: string
   readonly range: number
+  /** The task's generation, which increases when the id of an ended task is reused. */
   life: number
+  /** True if no earlier task is known to have had this id. */
   firstLife: boolean
   definition: Definition
+  /** The revision of the definition, which increases with each replacement. */
   rev = 1
+  /** When the definition was written, as a hybrid logical clock timestamp. */
   hlc = 0
   /** Index of the actor that wrote the definition's version. */
   actor = 0
@@ -105,12 +110,19 @@ export class TaskRecord<R extends Run = Run> {
   fired = 0
   /** The time of the latest occurrence that has become due. */
   lastAt: number
+  /** A watermark: every scheduled occurrence up to this time has finished. */
   closed: number
   /** The task has ended in this version. */
   ended = false
-  /** The version of the schedule position. Set only if the position arrived before the definition of that version. */
+  /**
+   * The definition version that `next`, `fired`, `lastAt` and `closed` belong to. Set only if replication delivered
+   * those values before the definition itself.
+   */
   timesVersion: Version | undefined = undefined
-  /** The `closed` watermarks of other versions, retained in case changes to their runs arrive late. */
+  /**
+   * For other versions of the definition, the time up to which all their occurrences have finished. This keeps a late
+   * replicated change from reopening a finished run.
+   */
   closedBefore: readonly ClosedWatermark[] = NONE_CLOSED
   /** The open runs, and the finished runs above the `closed` watermark, sorted by scheduled time. */
   runs: R[] = []
@@ -144,10 +156,14 @@ export class TaskRecord<R extends Run = Run> {
   /** True once the task has ended or left the store. Code that still references the record must release it. */
   gone = false
   /**
-   * True for a follow-up that is held in its parent run's range until delivery to its own range. This copy never runs.
+   * True for the temporary copy of a task that a handler scheduled (a follow-up). The copy is stored with the run that
+   * scheduled it until the task reaches its own range. The copy never runs.
    */
   outbox = false
-  /** Set only on a draft: the working copy of a strict record in a mesh (engine/store/drafts.ts). */
+  /**
+   * The period of range ownership in which this draft was made. A draft is the owner's uncommitted working copy of an
+   * at-most-once or exactly-once task (engine/store/drafts.ts). Undefined on all other records.
+   */
   tenure: Tenure | undefined = undefined
 
   constructor(id: string, range: number, life: number, firstLife: boolean, definition: Definition) {
@@ -189,7 +205,8 @@ export class TaskRecord<R extends Run = Run> {
 
   /** Starts a new definition version. Existing runs stay with the previous version. The caller must set `lastAt`. */
   replace(definition: Definition, next: number, hlc: number, actor: number): void {
-    // Use SOME_FIRST for a superseded first version, as replicas do when they merge this change.
+    // A replaced first version is stored as a placeholder. Replicas do the same when they merge this change, so all
+    // copies stay equal.
     const before = this.rev === 1 ? SOME_FIRST : this.version
     for (const run of this.runs) run.version ??= before
     this.rev = this.nextRev
@@ -238,8 +255,8 @@ export class TaskRecord<R extends Run = Run> {
   }
 
   /**
-   * Returns true if the `closed` watermark of the run's version covers the run. The watermark never applies to manually
-   * triggered or manually retried runs.
+   * Returns true if the run is implicitly finished, because all occurrences up to its scheduled time are known to have
+   * finished (the `closed` watermark). This never applies to manually triggered or manually retried runs.
    */
   isClosed(run: Run): boolean {
     const { version } = run
@@ -313,7 +330,8 @@ export class TaskRecord<R extends Run = Run> {
     // Retain the last run of an ended task, because it determines the task's final state and expiry.
     const last = ended.length === this.runs.length && this.nextAt === NEVER ? this.runs.at(-1) : undefined
     const shouldRetain = (run: R): boolean => run === last || (!run.manual && run.instant > this.closed)
-    // Also remove runs that only an older version's watermark had closed, because they would now appear open again.
+    // `closedBefore` was just cleared, so some finished runs of older definitions now appear open. Those runs are
+    // removed too.
     this.#retainRuns(run => !ended.includes(run) || (shouldRetain(run) && !this.isOpen(run)))
   }
 
@@ -379,7 +397,8 @@ export class TaskRecord<R extends Run = Run> {
     if (steps === undefined) return retryAt
     if (steps.readyAt < NEVER || steps.version === 0 || isCleanUp(steps))
       return Math.min(retryAt, steps.readyAt)
-    // A concurrent attempt may have completed the waits from which `retryAt` was computed.
+    // Recompute the wake-up time from the steps. `retryAt` may be stale, because a concurrent attempt may have
+    // completed the waits that it was based on.
     return Math.min(retryAt, steps.wakeAt(startedAt))
   }
 }
@@ -397,11 +416,14 @@ function isSameVersion(a: Version, b: Version): boolean {
  */
 export type ProposalOutcome = 'committed' | 'void' | 'unknown' | 'stalled'
 
-/** The period in which this node holds one epoch of a range. */
+/**
+ * One uninterrupted period (an epoch) in which this node may change the at-most-once and exactly-once tasks of a range.
+ */
 export interface Tenure {
   readonly isOpen: boolean
   /**
-   * Calls `done` with the outcome of all changes up to the end of this turn. `stalled` is reported only if requested.
+   * Calls `done` with the commit outcome of all changes proposed up to the end of this event-loop turn. The outcome
+   * `stalled` is reported only if `reportStall` is true.
    */
   after(done: (outcome: ProposalOutcome) => void, reportStall?: boolean): void
 }

@@ -18,7 +18,10 @@ import type { TaskRecord } from './record.ts'
 
 export type StagedKind = 'intent' | 'report' | 'follow-up' | 'receipt'
 
-/** The parts of one item that a replica has. */
+/**
+ * An item of commit protocol data, such as a batch of proposed changes. A large item is split across several hidden
+ * tasks (its parts), and this replica may not have all of them yet.
+ */
 export interface StagedItem<T extends Pick<TaskRecord, 'definition'>> {
   readonly key: string
   /** The parts, sorted by part number. */
@@ -31,12 +34,18 @@ const NAME = `strict${RESERVED_NAME_SUFFIX}`
 const RECEIPT_NAME = `receipt${RESERVED_NAME_SUFFIX}`
 const ID_PREFIX = '~strict-protocol'
 const PART_BYTES_MAX = 256 * 1024
-/** A staged record becomes due after this time, ms. The due loader then finds it, even in a range without other strict work. */
+/**
+ * The delay after which a hidden task with commit protocol data becomes due. The regular scan for due tasks then finds
+ * the data, even if nothing else happens in its range.
+ */
 const DUE_AFTER_MS = 120_000
 
 const anchors = new Map<string, string>()
 
-/** True for intents, reports and follow-ups. These stay in memory until they are dropped. */
+/**
+ * Returns true for a hidden task that carries pending commit protocol data: proposed changes, an attempt's report, or a
+ * follow-up task. Such records stay in memory until they are deleted.
+ */
 export function isStaged({ name }: Pick<Definition, 'name'>): boolean {
   return name === NAME
 }
@@ -49,7 +58,10 @@ export function isReceipt({ name }: Pick<Definition, 'name'>): boolean {
   return name === RECEIPT_NAME
 }
 
-/** The common prefix of a range's receipts, or of its other staged records. Every id with this prefix hashes to the range. */
+/**
+ * Returns the id prefix of the hidden tasks that carry a range's commit protocol data. Every id with this prefix hashes
+ * to the range. The kind `receipt` has a separate prefix.
+ */
 export function stagedPrefix(range: number, ranges: number, kind?: StagedKind): string {
   const key = `${kind === 'receipt' ? '~strict-receipts' : ID_PREFIX}-range-${range}-of-${ranges}`
   let anchor = anchors.get(key)

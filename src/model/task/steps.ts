@@ -82,7 +82,11 @@ export class Steps {
   #inboxes: Map<string, Inbox> | undefined
   #childCounts: Map<string, ChildCounts> | undefined
   #receipts: Receipts | undefined
-  /** The receipts of the messages that were consumed before the surviving restart. Undefined if that restart has not listed them. */
+  /**
+   * The key hashes (receipts) of the messages that the workflow consumed before its last restart. If two nodes
+   * restarted it concurrently, this is the list of the restart that won the merge. Undefined if that restart stored no
+   * list.
+   */
   #consumedBefore: ReadonlySet<number> | undefined
   /** Caches `readyAt`. Undefined means that it must be recomputed. */
   #readyAt: number | undefined
@@ -219,7 +223,10 @@ export class Steps {
       if (isRetiredMessage(entry) && this.#isPending(entry)) this.#enqueueMessage(nameOfKey(entry.key), entry)
   }
 
-  /** Returns true if the message was consumed only before a restart that then lost a merge. */
+  /**
+   * Returns true if a consumed message must be delivered again. This happens if two nodes restarted the workflow
+   * concurrently, and only the restart that lost the merge had consumed the message.
+   */
   #isOrphaned(message: StepEntry): boolean {
     if (this.#consumedBefore === undefined || message.body.length === 0) return false
     const ms = receiptOf(message)
@@ -233,7 +240,11 @@ export class Steps {
     return entry.state === 'open' || (hasReceipt(entry) && this.#receipts?.isConsumed(entry) !== true)
   }
 
-  /** The entry as a handler sees it: with the rules of steps/receipts.ts applied, and without its receipt. */
+  /**
+   * Returns the entry as the handler should see it after concurrent attempts were merged (steps/receipts.ts). A message
+   * whose consumer was lost appears unread. A wait that received the same message as an earlier wait appears abandoned,
+   * so it starts again.
+   */
   resolved(entry: StepEntry): StepEntry {
     if (isRetiredMessage(entry))
       return this.#isOrphaned(entry) ? { ...entry, state: 'open', tries: 0, ms: 0 } : entry
@@ -325,8 +336,8 @@ export class Steps {
   // --- generations
 
   /**
-   * Starts a new generation, which keeps only the given entries and the pending messages. `begin` is the new generation's first entry. It is
-   * given if another node may restart the run concurrently.
+   * Restarts the workflow history under a new generation number. Only the `retained` entries and the unread messages
+   * stay in effect. Pass `begin`, the first entry of the new history, if another node may restart the run concurrently.
    */
   restart(generation: number, retained: readonly StepEntry[] = [], begin?: StepEntry): void {
     const messages = [...this.values()]
@@ -338,7 +349,8 @@ export class Steps {
     const retriedAs = this.get('begin', NOTE.retriedAs)
     this.#clear(generation)
     for (const entry of retained) this.add(entry)
-    // This note describes the parent, so it applies to every generation of the child.
+    // `retriedAs` records where the parent workflow expects this child's outcome, so it must survive the child's
+    // restarts.
     if (retriedAs !== undefined) this.add(retriedAs)
     for (const message of messages) {
       if (isRetiredMessage(message)) this.take(message)
@@ -346,14 +358,16 @@ export class Steps {
       else this.add({ ...message, tries: generation, body: isRetained(message) ? message.body : NO_BODY })
     }
     if (begin !== undefined) this.add(noteEntry(this, consumedNote(begin), consumed.map(receiptOf)))
-    // Write this note even if there are no messages, because another replica may have one.
+    // Record that this restart tracked which messages were consumed. This is needed even without local messages,
+    // because another replica may have one.
     this.add(noteEntry(this, NOTE.received, true))
     this.#pruneRetiredMessages()
   }
 
   /**
-   * Merges the steps from a change or from another replica. Messages of the lower generation are carried over, unless
-   * `laterIncludesEarlier` says that the higher generation has already seen all changes of the lower one.
+   * Merges the steps from a change or from another replica. If one side has restarted the workflow (a higher
+   * generation), its steps win, and the other side's messages are carried over. `laterIncludesEarlier` means that the
+   * restarted side has seen those messages, so they are not delivered again.
    */
   merge(other: Steps, laterIncludesEarlier = false): void {
     const { generation } = this

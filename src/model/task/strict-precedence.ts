@@ -18,14 +18,21 @@ interface Generation {
   readonly definition: Definition | undefined
 }
 
-/** True if `record` is strict, and `other` is a greater at-least-once generation that cannot have followed this state of `record`. */
+/**
+ * Returns true if a strict (at-most-once or exactly-once) task must survive a merge with `other`, a newer at-least-once
+ * task with the same id. That is the case if `other` was created without knowing of `record`.
+ */
 export function takesPrecedence(record: TaskRecord, other: Generation): boolean {
   if (!isStrictBelow(record, other) || hasEnded(record)) return false
-  // A finished record is retained for its key or for a retry. Its successor knows of it, so that is not a first generation.
+  // `record` may have finished and be retained only for deduplication or a manual retry. `other` is then a valid
+  // successor, unless it claims to be the first task with this id (`firstLife`).
   return other.firstLife || record.nextAt !== NEVER || record.hasOpenRun
 }
 
-/** True if the change creates a strict task, and `record` is a greater at-least-once generation. */
+/**
+ * Returns true if the change creates a strict (at-most-once or exactly-once) task that must replace `record`, a newer
+ * at-least-once task with the same id.
+ */
 export function displaces(change: Change, record: TaskRecord): boolean {
   return isStrictBelow(change, record) && change.version?.rev === 1
 }

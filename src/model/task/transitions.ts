@@ -163,7 +163,8 @@ export function cancelTask<R extends Run>(
 }
 
 /**
- * Returns a cancelled copy of a dead task's last run. The copy distinguishes this generation from the id's next one.
+ * Returns a cancelled copy of a permanently failed task's last run. If the task's id is reused, this run distinguishes
+ * the cancelled task from the new one.
  */
 function cancelledCopyOf<R extends Run>(
   last: R | undefined,
@@ -210,13 +211,17 @@ export function replaceDefinition(
   if (!definition.recurring) record.lastAt = Math.min(record.lastAt, next - 1)
 }
 
-/** The minimum interval between writes that extend the retention of an exhausted task. */
+/**
+ * A task that has run `max` times is retained longer each time it is scheduled again. This is the minimum interval
+ * between the writes that extend its retention.
+ */
 const RETENTION_REFRESH_MS = 86_400_000
 
 /** Extends the retention of an exhausted task that was scheduled again. Returns undefined if this was done recently. */
 export function extendRetention(record: TaskRecord, now: number, deadMs: number): Update<never> | undefined {
   if (now - lastScheduledAt(record) < RETENTION_REFRESH_MS) return undefined
-  // `closed` doubles as the time of this call. This is safe because all runs have ended, and merges keep the maximum.
+  // Store the time of this call in `closed`, which normally holds the time up to which all runs have finished. This is
+  // safe because the task has no more runs, and merges keep the higher value.
   record.closed = Math.floor(now)
   record.expiresAt = expiryOf(record, deadMs)
   return { times: true }
@@ -234,7 +239,8 @@ function setRunState(run: Run, to: RunState): void {
 // its `end` needs no retention, because the definition itself shows that.
 
 /**
- * How long an exhausted task is retained after its last run or `schedule()` call. A longer period uses more disk space.
+ * How long a task that has run `max` times is retained after its last run or `schedule()` call. While it is retained,
+ * scheduling it again does not reset its count.
  */
 const EXHAUSTED_RETENTION_MS = 366 * 86_400_000
 

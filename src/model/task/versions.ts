@@ -28,7 +28,10 @@ export interface Dot {
 /** A placeholder that stands for the actor that wrote the enclosing change. */
 export const WRITER = -1
 
-/** Stands for any superseded first version of a generation. It sorts below all real versions. */
+/**
+ * A placeholder for the version of a task's first definition, used once that definition has been replaced. It sorts
+ * below all real versions.
+ */
 export const SOME_FIRST: Version = Object.freeze({ rev: 1, hlc: Number.NEGATIVE_INFINITY, actor: WRITER })
 
 /** Encodes and decodes references to actors. */
@@ -41,10 +44,16 @@ export interface ActorCodec {
 export type CompareActors = (a: number, b: number) => number
 
 export const START_ID_BYTES = 8
-/** The length of the prefix shared by all start ids that a store generates during one boot. */
+/**
+ * Each writer of changes has a random start id. All start ids that a node generates between two restarts share a prefix
+ * of this length.
+ */
 export const START_PREFIX_BYTES = 4
 
-/** A store's table of known actors, which maps between start ids and local actor numbers. */
+/**
+ * The table of known actors (writers of changes). It maps each actor's globally unique 8-byte start id to a small
+ * number that is valid only in this store.
+ */
 export class Actors implements ActorCodec {
   readonly #startIds: Uint8Array[] = []
   readonly #hexIds: string[] = []
@@ -174,7 +183,10 @@ export function readHlc(reader: ByteReader): number {
 // range's epoch, so it exceeds every fence that was issued before the node joined.
 
 const FENCES_PER_EPOCH = 2 ** 32
-/** Added to the epoch in a formatted fence, so that mesh fences sort after every standalone boot number. */
+/**
+ * A formatted fencing token starts with the boot count on a standalone node, and with the range's ownership epoch in a
+ * mesh. This offset is added to the epoch, so that tokens keep increasing when a standalone node joins a mesh.
+ */
 const EPOCH_TEXT_OFFSET = 1_000_000_000
 
 export function meshFence(epoch: number, n: number): number {

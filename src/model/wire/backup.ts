@@ -15,7 +15,10 @@ export interface NodeSnapshot {
   readonly ranges: readonly number[]
   /** When the snapshot was taken, in epoch ms by the node's clock. */
   readonly at: number
-  /** Handlers of follow-ups that were sent but not acknowledged. They are in the snapshot, and may already have run. */
+  /**
+   * The handler names of follow-up tasks (tasks scheduled by a handler) whose delivery to their owner was unconfirmed.
+   * These tasks are in the snapshot, but may already have run.
+   */
   readonly inDoubt: readonly string[]
 }
 
@@ -33,9 +36,15 @@ export interface BackupRead {
 export interface BackupPage {
   readonly tasks: readonly BackupTask[]
   readonly notices: ReadonlyArray<{ readonly to: string; readonly notice: Notice }>
-  /** `life` is the generation of the waiting task for which the completion was recorded. */
+  /**
+   * The completed dependencies of tasks that use `when`. `to` is the id of the waiting task, and `life` is its
+   * generation, which changes when the id is reused.
+   */
   readonly completions: ReadonlyArray<Completion & { readonly to: string; readonly life: number }>
-  /** Last runs of recurring tasks that the run history has only counted, or has expired. */
+  /**
+   * The last run of each recurring task whose details are missing from the run history, because they expired or were
+   * never stored there.
+   */
   readonly lastRuns: CopiedRuns['runs']
   readonly after: string | null
 }
@@ -46,7 +55,10 @@ export interface BackupTask {
   readonly isUndelivered?: true
   /** The task is a child that restarts a failed child, so it must be restored after that child. */
   readonly isRestart?: true
-  /** For a task with `when`: completions recorded for generations below this one do not count. */
+  /**
+   * For a task with dependencies (`when`), the oldest generation of the task whose recorded dependency completions
+   * still count.
+   */
   readonly lifeMin?: number
 }
 

@@ -165,22 +165,27 @@ export const CALLS = {
    */
   news: query({ known: isCount }, answer<{ news: string | null }>()),
   /**
-   * The committed state of a detached strict attempt, with its news. `pending`: the owner has not yet applied the change `n` of `actor`, or has
-   * not yet processed all reports of the attempt.
+   * Asks the task's owner for the committed state of an at-most-once or exactly-once attempt that is still running on a
+   * former owner. `news` holds the run's incoming messages and child outcomes. The state is `pending` until the owner
+   * has applied change `n` of `actor` and processed everything that the attempt reported.
    */
   attempt: query(
     { fence: isCount, actor: isString, n: isCount },
     answer<{ state: 'pending' | 'running' | 'cancelled' | 'over'; news: string | null }>(),
   ),
   /**
-   * Steps that an attempt has completed at a former owner, in base64. The first steps include the definition of the run's clean-up. The call is
-   * idempotent, so it needs no request id. `pending`: the caller must repeat the call.
+   * Sends the task's owner the workflow steps (base64) that an attempt completed on a former owner. The first call
+   * includes `cleanUp`, the task that runs the compensations after a cancellation. The call is idempotent, so it needs
+   * no request id. If the state is `pending`, the caller must repeat it.
    */
   'remote-steps': query(
     { life: isCount, strict: isBoolean, steps: isString, cleanUp: optional(isString) },
     answer<{ state: 'pending' | 'running' | 'cancelled' | 'over' }>(),
   ),
-  /** The strict follow-ups among `ids` that the range of `id` may still deliver. */
+  /**
+   * Returns those of `ids` that the outbox of `id`'s range may still deliver. The ids name at-most-once or exactly-once
+   * tasks that handlers have scheduled.
+   */
   outbox: query({ ids: areOutboxIds }, answer<{ ids: readonly string[] }>()),
 
   // --- Listings of tasks and runs. `after` is null on the last page.
@@ -308,16 +313,21 @@ export const CALLS = {
   'freeze-state': nodeCall({ state: optional(isFreezeState) }, answer<NodeFreeze>()),
   /** Returns what this node knows about a task. The task's owner sends this call. */
   known: nodeCall(ID, answer<KnownTask>()),
-  /** Returns this node's attempt notes for one occurrence. The task's owner sends this call. */
+  /**
+   * Returns what this node recorded about the attempts of the run scheduled for `at`. The task's owner sends this call.
+   */
   noted: nodeCall({ ...ID, at: isNumber }, answer<RunNotesReport>()),
   /** Returns a page of these ranges' run history, for a replica that has copied their tasks. */
   'past-runs': nodeCall({ ranges: isRanges, since: isNumber, after: PAGE.after }, answer<CopiedRuns>()),
-  /** Sends attempt notes and unjournaled runs to another replica, in base64. */
+  /**
+   * Sends another replica the run history that the journal does not replicate: details of attempts, and some finished
+   * runs. The data is in base64.
+   */
   'run-notes': nodeCall(
     { notes: isList<EncodedNotes>, runs: isList<CopiedRuns['runs'][number]> },
     answer<EmptyResponse>(),
   ),
-  /** The fields are those of PermitsRequest (limits.ts). */
+  /** Exchanges requests and grants for mesh-wide concurrency and rate limits. See PermitsRequest in limits.ts. */
   permits: nodeCall(
     {
       from: isString,
@@ -597,7 +607,10 @@ export function callOf(method: string): Call | undefined {
   return Object.hasOwn(CALLS, method) ? CALLS[method as Method] : undefined
 }
 
-/** Decides by method, because any request can contain an `id` but only these kinds have it validated. */
+/**
+ * Returns true if the request is about one task. The method decides, because any request can contain an `id` but only
+ * these kinds have it validated.
+ */
 export function isTaskRequest(request: CallRequest): request is TaskRequest {
   const kind = callOf(request.method)?.kind
   return kind === 'change' || kind === 'question'
@@ -720,6 +733,7 @@ export interface FreezeCalls {
   readonly latest: FreezeView | undefined
   /** True if this node has been unable to start runs for a while, because no member has sent it the freeze state. */
   readonly waitsForWord: boolean
+  /** The freeze state that this node includes in its response to the `clock` call. */
   readonly word: Pick<CallResponses['clock'], 'freeze'>
   freeze(forMs: number, why: string | undefined): Promise<FreezeView>
   thaw(): Promise<Thawed>

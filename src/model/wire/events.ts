@@ -312,7 +312,7 @@ export function serializeBatch(
   return `${head.slice(0, -1)},"events":[${events.join(',')}]}`
 }
 
-/** Throws CorruptBytes. */
+/** Parses and validates a batch of events from JSON. Throws CorruptBytes if it is malformed. */
 export function readBatch(text: string): EventBatch {
   let value: unknown
   try {

@@ -12,23 +12,26 @@ import { RANGES_MAX } from '../../lib/hash.ts'
 
 export const MESSAGE = {
   // client -> engine
-  /** varuint call, varuint mark, varuint count, count times: u32 length, definition (task/definition). */
+  /**
+   * Schedules a batch of tasks. Fields: varuint call number, varuint mark, varuint count, and for each task a u32
+   * length and its definition (model/task/definition.ts).
+   */
   schedule: 1,
-  /** varuint call, utf8 JSON of a CallRequest. */
+  /** An RPC request. Fields: varuint call number, utf8 JSON of a CallRequest. */
   call: 2,
-  /** utf8 JSON of a Hello. */
+  /** A worker announces its handlers and capacity. Field: utf8 JSON of a Hello. */
   hello: 3,
   /** Reports that the handler was called, if the run requested it: varuint attempt handle, f64 timestamp. */
   started: 4,
-  /** varuint count, followed by that many outcomes (worker-protocol.ts). */
+  /** Reports finished attempts. Fields: varuint count, followed by that many outcomes (worker-protocol.ts). */
   outcomes: 5,
   /** varuint attempt handle, utf8 JSON: the handler's latest progress. */
   progress: 6,
-  /** varuint attempt handle, utf8 JSON of { at, line }. */
+  /** A log line from a handler. Fields: varuint attempt handle, utf8 JSON of { at, line }. */
   log: 7,
   /** varuint: the round of the following messages (requests/rounds). */
   round: 8,
-  /** varuint attempt handle, lenBytes: steps of the run (wire/steps). */
+  /** Reports workflow steps. Fields: varuint attempt handle, length-prefixed steps message (steps.ts). */
   steps: 9,
   /** Names the worker of a forwarded attempt, if the run requested it: varuint attempt handle, utf8 name. */
   carrier: 10,
@@ -42,9 +45,9 @@ export const MESSAGE = {
   scheduled: 32,
   /** The response to `call`: varuint call, u8 ok, utf8 JSON of the result or the error. */
   answer: 33,
-  /** varuint count, followed by that many runs (worker-protocol.ts). */
+  /** Gives a worker runs to execute. Fields: varuint count, followed by that many runs (worker-protocol.ts). */
   runs: 34,
-  /** varuint attempt handle, u8 AbortReason. */
+  /** Asks the worker to abort an attempt. Fields: varuint attempt handle, u8 AbortReason. */
   abort: 35,
   /** utf8 JSON of an engine event. */
   event: 36,
@@ -60,8 +63,8 @@ export const MESSAGE = {
   /** The tenant of a run in the next `runs` message, if the hello requested it: varuint attempt handle, utf8 tenant. */
   tenant: 40,
   /**
-   * Asks a client for its attempts: utf8 asker, utf8 worker, varuint number. This message, `resume` and `left` require
-   * `seats` in the hello.
+   * Asks a client which attempts it is running. Fields: utf8 requesting node, utf8 worker, varuint query number. This
+   * message, `resume` and `left` are sent only to workers whose hello contains client registrations (`seats`).
    */
   rollCall: 41,
   /**
@@ -69,7 +72,10 @@ export const MESSAGE = {
    * Resume.
    */
   resume: 42,
-  /** The gateway lost the attempt's owner, and the client should keep running it: varuint attempt handle. */
+  /**
+   * Notifies a client that the node it is connected to has lost contact with the task's owner. The client should keep
+   * the attempt running. Field: varuint attempt handle.
+   */
   left: 43,
 } as const
 

@@ -39,7 +39,7 @@ export interface EncodedNotes {
 export interface CopiedRuns {
   /** `notes` is an empty string for a run without notes. */
   readonly runs: ReadonlyArray<readonly [kind: number, place: string, value: string, notes: string]>
-  /** Maps the runs' start ID prefixes (hex) to node names. */
+  /** The node names for these runs. The key is the hex prefix that identifies the process that recorded a run. */
   readonly starts: Readonly<Record<string, string>>
   /** The counts by hour, range and handler. Only the first page has them. */
   readonly counts: ReadonlyArray<

@@ -21,11 +21,14 @@ export interface QuotaRequest extends LimitKey {
   readonly wants: number
   /** The number of rate-limited starts requested. */
   readonly starts: number
-  /** The number of unused starts returned. Only coordinators that count a start when they grant it use this. */
+  /**
+   * The number of unused rate limit permits that the sender returns. This matters only to a coordinator that counts a
+   * permit as used as soon as it is granted.
+   */
   readonly back: number
   /**
-   * The number of granted starts whose handlers have not been called, including dispatched runs. Older versions omit
-   * it.
+   * The number of rate limit permits that were granted to the sender but have not led to a handler call yet. It
+   * includes runs on their way to a worker. Older versions omit it.
    */
   readonly pending?: number | undefined
   /** The sender's incarnation, which distinguishes its process from earlier ones. */
@@ -56,8 +59,8 @@ export interface PermitGrant extends LimitKey {
 }
 
 /**
- * A limit's starts within the last period, as [age in ms, count] pairs by process. They are shared because a new
- * coordinator cannot query dead processes.
+ * The handler starts that count toward a rate limit's current window, as [age in ms, count] pairs per process. Nodes
+ * share this data so that a new limit coordinator can also count the starts of processes that have died.
  */
 export interface SharedStarts extends LimitKey {
   readonly periodMs: number
@@ -76,7 +79,7 @@ export interface PermitsRequest {
   readonly life?: number | undefined
 }
 
-/** Another node's claim to a range in `PermitsRequest.keeps`. */
+/** Reports that another node also claims to coordinate the limits of a range, and how old that claim is. */
 export type RivalClaim = readonly [range: number, ageMs: number]
 
 export interface PermitsResponse {

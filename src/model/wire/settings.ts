@@ -146,7 +146,7 @@ export function settingText(setting: Setting): string {
   return JSON.stringify(written)
 }
 
-/** Throws CorruptBytes. */
+/** Parses and validates a serialized setting. Throws CorruptBytes if it is malformed. */
 export function readSetting(text: string): Setting {
   let written: unknown
   try {

@@ -29,7 +29,10 @@ export interface Hello {
    * ignore this.
    */
   readonly left?: readonly string[] | undefined
-  /** A client sends its own registration, and a gateway sends those of its clients. Older versions ignore this. */
+  /**
+   * Registers the clients whose attempts keep running if their engine is lost. A client lists itself, and a node lists
+   * the clients that connect through it. Older versions ignore this.
+   */
   readonly seats?: readonly ClientRegistration[] | undefined
   /** The worker wants `run` and `retry` events. */
   readonly events: boolean
@@ -37,7 +40,10 @@ export interface Hello {
   readonly traces?: true | undefined
   /** Requests the tenant of each run. */
   readonly tenants?: true | undefined
-  /** Requests an abort of SHUTDOWN_HANDLE when the node closes. The worker then hands runs over between their steps. */
+  /**
+   * The worker wants to be notified when the node closes, so that it can hand workflows over between two steps. The
+   * notification is an `abort` message for SHUTDOWN_HANDLE.
+   */
   readonly handsOver?: true | undefined
   /** The worker sends `started` before every handler call. If it dies, attempts without that message never started. */
   readonly tellsStarts?: true | undefined
@@ -80,7 +86,9 @@ export interface RunMessage {
   readonly handle: number
   readonly handler: number
   readonly taskId: string
+  /** The task's generation, which increases when the id of an ended task is reused. */
   readonly life: number
+  /** True if no earlier task is known to have had this id. */
   readonly firstLife: boolean
   readonly scheduledAt: number
   readonly attempt: number
@@ -95,8 +103,8 @@ export interface RunMessage {
   /** True if a failure of this attempt will not be retried. */
   readonly isLast?: boolean
   /**
-   * Asks a forwarding engine to send `carrier` if the actual worker differs from the one in its latest hello. Older
-   * versions ignore this.
+   * Asks a node that forwards this run to report which worker executes it, in a `carrier` message. No report is needed
+   * for the worker named in that node's latest hello. Older versions ignore this.
    */
   readonly wantsCarrier?: boolean
   /** True for an at-most-once task, of which no part may be repeated. Older versions ignore this. */
@@ -115,8 +123,8 @@ export interface RunMessage {
 export type AttemptFields = Pick<RunMessage, 'taskId' | 'life' | 'scheduledAt' | 'attempt' | 'fence'>
 
 /**
- * Returns an attempt ID that is the same on every engine. A clean-up shares the cancelled attempt's fields, so its
- * number is negated.
+ * Returns an attempt ID that is the same on every engine. The cleanup that follows a cancellation has the same fields
+ * as the cancelled attempt, so its attempt number is negated to keep the IDs distinct.
  */
 export function attemptName(fields: AttemptFields, isCleanUp = false): string {
   const { taskId, life, scheduledAt, attempt, fence = '' } = fields
@@ -125,7 +133,7 @@ export function attemptName(fields: AttemptFields, isCleanUp = false): string {
 
 type RunHeader = Omit<RunMessage, 'source' | 'payloadStart' | 'payloadEnd'>
 
-/** `payload` is bytes [start, end) of `source`. */
+/** Encodes one run for a worker. The payload is copied from bytes [start, end) of `source`. */
 export function writeRun(
   out: ByteWriter,
   run: RunHeader,
@@ -290,7 +298,10 @@ export function deathCauseOf({ body }: OutcomeMessage): string | undefined {
 
 const DEATH_LENGTH_MAX = 500
 
-/** Avoids creating a view for an empty body. Most bodies are empty, and a view costs more than decoding the rest. */
+/**
+ * Reads the result or error of an outcome. Most bodies are empty and share one array, because creating a view costs
+ * more than decoding the rest of the outcome.
+ */
 function readBody(reader: ByteReader): Uint8Array {
   const length = reader.varuint()
   if (length > RESULT_BYTES_MAX)

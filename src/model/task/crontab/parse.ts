@@ -45,7 +45,10 @@ import { type CrontabForm, detectForm, isTimeField, USER_PATTERN } from './user-
 export const CRONTAB_LINE_LENGTH_MAX = 64 * 1024
 /** Maximum number of lines that are parsed per file. */
 export const CRONTAB_LINES_MAX = 100_000
-/** Each entry holds a copy of the variables above it, so memory use would grow quadratically without this limit. */
+/**
+ * Maximum number of environment variables per crontab. Each entry holds a copy of the variables above it, so memory use
+ * would otherwise grow quadratically.
+ */
 const VARIABLES_MAX = 100
 const ZONES_MAX = 200
 /** Maximum total list items in a file's distinct patterns. At about 20 µs each, parsing takes at most two seconds. */

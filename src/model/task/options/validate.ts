@@ -536,7 +536,10 @@ function payloadText(payload: unknown, prefix: string): string {
   return text
 }
 
-/** Avoids Buffer, because the dashboard also validates tasks in the browser. */
+/**
+ * Returns the size of the text in UTF-8 bytes. It avoids Buffer, because the dashboard also validates tasks in the
+ * browser.
+ */
 function utf8Length(text: string): number {
   return new TextEncoder().encode(text).length
 }
@@ -548,7 +551,10 @@ export function checkId(id: unknown): string {
   throw invalid('id', id, `a task id or run id${isTask ? '. Pass task.id instead of the task object' : ''}`)
 }
 
-/** A leading `~` is excluded, because it is reserved for hidden tasks (model/wire/settings.ts). */
+/**
+ * Matches a run id or a derived task id. A leading `~` is excluded, because it is reserved for hidden tasks
+ * (model/wire/settings.ts).
+ */
 const RUN_ID = /^(?!~)[A-Za-z0-9_.:~@/>-]{1,255}$/
 
 /** Validates a handler name, or throws INVALID. */

@@ -88,7 +88,10 @@ const FIELDS: readonly Field[] = [
   },
 ]
 
-/** Stricter than `cron-parser`, because nodes of earlier releases must be able to parse every stored pattern. */
+/**
+ * Matches one item of a cron field, such as `5`, `mon-fri` or `0-30/10`. It is stricter than `cron-parser`, because
+ * nodes of earlier releases must be able to parse every stored pattern.
+ */
 const ITEM = /^(?:\*|([a-z]{3}|\d{1,2})(?:-([a-z]{3}|\d{1,2}))?)(?:\/(\d{1,3}))?$/
 /** Without these options, `cron-parser` would read the clock and `Math.random`. They do not affect the fields. */
 const PARSER_OPTIONS = { currentDate: 0, tz: 'UTC', hashSeed: 'unused' }

@@ -11,9 +11,9 @@ import type { Schedule } from './schedule.ts'
 
 export const MINUTE_MS = 60_000
 export const FORECAST_MINUTES = 1440
-/** A minute with fewer runs than this never counts as a herd. */
+/** A minute needs at least this many runs to count as a load spike (a "thundering herd"). */
 const HERD_MIN = 20
-/** A herd has at least this multiple of the median runs per minute. */
+/** A minute counts as a load spike only if it has at least this multiple of the median runs per minute. */
 const HERD_FACTOR = 4
 /** Maximum number of handlers that are counted separately. All further handlers share one array of counts. */
 const NAMES_MAX = 500
@@ -83,7 +83,10 @@ export class Forecast {
       .sort((a, b) => b.total - a.total)
   }
 
-  /** Returns the herds, largest first. Minutes with the same main handler and a similar size are grouped together. */
+  /**
+   * Returns the load spikes ("thundering herds"), largest first. Minutes with the same main handler and a similar size
+   * are grouped together.
+   */
   herds(): readonly Herd[] {
     const threshold = Math.max(HERD_MIN, this.median * HERD_FACTOR)
     const found = new Map<string, { name: string; at: number[]; count: number; own: number }>()
@@ -153,7 +156,8 @@ export class Forecast {
 const SPREADS_MS = [1, 5, 10, 15, 30, 60].map(minutes => minutes * MINUTE_MS)
 
 /**
- * Suggests a jitter that spreads a herd to about twice the median load, but at most half the gap between its minutes.
+ * Suggests a jitter that flattens a load spike to about twice the median load. If the spike repeats, the jitter is
+ * limited to half the time between repeats.
  */
 export function suggestedJitterMs({ at, own }: Herd, median: number): number {
   const apart = at.length < 2 ? 120 * MINUTE_MS : (at[1] as number) - (at[0] as number)

@@ -21,7 +21,10 @@ export class Jitter {
     this.#exceptions = exceptions
   }
 
-  /** False for an occurrence that a calendar moved to the edge of its closed hours, where no jitter is added. */
+  /**
+   * Returns true if the due time includes the jitter. It does not if a calendar moved the occurrence to just before or
+   * after excluded hours.
+   */
   appliesTo(dueAt: number): boolean {
     return this.#exceptions?.isMovedToEdge(dueAt) !== true
   }
@@ -38,7 +41,10 @@ export class Jitter {
     return [at, at + this.delayMs].find(each => occurrences.next(each - 1) === each) ?? at
   }
 
-  /** The due time that separates the occurrences whose nominal time is before `at` from all later occurrences. */
+  /**
+   * Converts a cutoff time from nominal time (before jitter) to due time (after jitter). Occurrences that are nominally
+   * before `at` are due before the returned time, and all others are not.
+   */
   boundaryOf(at: number, occurrences: Recurrence): number {
     const first = this.delayMs === 0 ? undefined : occurrences.next(at - 1)
     return first === undefined || this.appliesTo(first)

@@ -62,8 +62,9 @@ export interface StepEntry {
   /** When the entry settled, in epoch ms. For an open entry, this is its deadline, or Infinity if it has none. */
   readonly at: number
   /**
-   * The duration of a settled step. An open step uses this field for the number of tries that no longer count. A wait
-   * or message uses it for its receipt (receipts.ts).
+   * A number whose meaning depends on the entry. For a finished step, it is the duration in ms. For an unfinished step,
+   * it is the number of earlier tries that no longer count. For a wait or message, it is the hash that links the wait
+   * to the message that it consumed (receipts.ts).
    */
   readonly ms: number
   readonly tries: number

@@ -7,11 +7,18 @@
 import { hash32 } from '../../../lib/hash.ts'
 import type { StepKind } from './entries.ts'
 
-/** Up to this ordinal, a key packs the ordinal and the start count into one number. Each new start adds STRIDE. */
+/**
+ * A key's number encodes both which call of that name it is, and how often the call was started. Each new start adds
+ * this value. For example, the third `send` call has the key `send#3`, and `send#10003` when it is started again. Calls
+ * beyond this number use another format.
+ */
 const STRIDE = 10_000
 /** The width of the number in a labelled wait's key. Any digits before the number are the hash of the label. */
 const NUMBER_DIGITS = 9
-/** Matches the suffix of a key whose ordinal exceeds STRIDE, followed by the optional start count. */
+/**
+ * Matches the key suffix for a name that was called more than 10,000 times. For example, `#n10001.2` is the second
+ * start of call number 10,001.
+ */
 const LARGE_ORDINAL_SUFFIX = /(#\d*n\d+)(\.\d+)?$/
 
 /**
@@ -44,7 +51,7 @@ export function originalKeyOf(key: string): string {
   return count === 1 ? key.slice(0, at) : `${key.slice(0, at)}#${count}`
 }
 
-/** Splits any key into its name and its ordinal among the calls with that name. */
+/** Splits a key into the step name and the number of the call. For example, `send#3` is the third call named `send`. */
 export function parseStepKey(key: string): [name: string, count: number] {
   const first = originalKeyOf(key)
   const [, name = first, number = '1'] = /^(.*)#(?:\d*n)?(\d+)$/s.exec(first) ?? []

@@ -21,7 +21,10 @@ interface EntryLookup {
 }
 
 export const NOTE = {
-  /** The run is blocked (see Hold). The note is an open entry whose deadline makes any owner recheck the run. */
+  /**
+   * Marks a run that is blocked, usually because its handler no longer matches the stored steps. The entry has a
+   * deadline, at which the task's owner checks the run again.
+   */
   hold: '/hold',
   /** A user has allowed the run to continue although the handler no longer calls some stored steps. */
   asItIs: '/as-it-is',
@@ -29,7 +32,10 @@ export const NOTE = {
    * How long (ms) the handler took to reach a step because of slow code outside steps. Replay allows for this delay.
    */
   slow: '/slow',
-  /** The restart that began this generation has recorded which messages were consumed before it. */
+  /**
+   * Marks that the workflow's latest restart recorded which messages had been consumed. Restarts by older releases do
+   * not record this.
+   */
   received: '/received',
   /**
    * The latest attempt that made progress before its process died. Only later attempts count toward the crash limit.
@@ -40,8 +46,9 @@ export const NOTE = {
    */
   notUndone: '/not-undone',
   /**
-   * The run is the cleanup of a cancelled run. The value `late` delays aborting the signal until replay reaches the
-   * point of cancellation, because an earlier abort kept the handler from getting there.
+   * Marks a cleanup run, which replays a cancelled workflow to execute its compensations. With the value `late`, the
+   * handler's abort signal fires only when the replay reaches the point of cancellation. That value is set if an
+   * earlier abort stopped the replay too soon.
    */
   cleanUp: '/clean-up',
   /** In a cleanup run, records that the cancelled run had advanced past its last result and was waiting. */
@@ -58,7 +65,7 @@ export const NOTE = {
 } as const
 
 export const DROPPED_NOTE_PREFIX = '/dropped '
-/** Prefix of the notes that match calls to entries. */
+/** The key prefix of the metadata entries that help a replay match each call in the handler to its stored step. */
 export const CALL_NOTE_PREFIX = '/call '
 /** Prefix of the notes that store the parallel branch of a call (api/steps/call-numbers.ts). */
 export const BRANCH_NOTE_PREFIX = `${CALL_NOTE_PREFIX}branch `
@@ -68,7 +75,10 @@ export function originNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
   return `${CALL_NOTE_PREFIX}origin ${entry.kind} ${stepDisplayName(entry)}`
 }
 
-/** Marks a sleep or wait whose call was removed. Later calls ignore its number. */
+/**
+ * Returns the key of the metadata entry that marks a stored sleep or wait as removed from the handler's code. A replay
+ * skips the marked entry when it numbers the remaining calls.
+ */
 export function skippedNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
   return `${CALL_NOTE_PREFIX}skipped ${entry.kind} ${stepDisplayName(entry)}`
 }
@@ -89,7 +99,10 @@ export function retriedChildNote(child: string): string {
   return `/again ${child}`
 }
 
-/** Stores the id of a task that ran in place of a failed child, and has failed too. The next attempt retries this task. */
+/**
+ * Returns the key of the metadata entry that names the replacement of a failed child task. The entry is written if the
+ * replacement fails too, so that the parent's next attempt retries the replacement.
+ */
 export function substituteNote(child: string): string {
   return `/substitute ${child}`
 }
@@ -132,7 +145,10 @@ export function holdOf(run: RunWithSteps): Hold | undefined {
   return run.state === 'waiting' ? noteOf(run.steps, NOTE.hold) : undefined
 }
 
-/** Returns the hold of a run that a worker is rechecking. The run will shortly either continue or block again. */
+/**
+ * Returns why a run was blocked, if the run is now being replayed to see whether its handler matches the stored steps
+ * again.
+ */
 export function holdBeingRechecked({ state, steps }: RunWithSteps): Hold | undefined {
   return state === 'queued' || state === 'running' ? noteOf(steps, NOTE.hold) : undefined
 }

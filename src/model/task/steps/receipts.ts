@@ -24,7 +24,10 @@ export function receiptOf({ key }: StepEntry): number {
 /** The largest body that a consumed message retains across restarts. A run remembers about 256 such messages. */
 export const RETAINED_BYTES_MAX = 512
 
-/** The key of the note that lists the receipts consumed before the restart with this `begin` entry. */
+/**
+ * Returns the key of the metadata entry that lists the messages consumed before a workflow restart. The argument is the
+ * first entry after that restart.
+ */
 export function consumedNote({ body }: StepEntry): string {
   const { hi, lo } = hash64(body)
   return `/consumed ${hi}.${lo}`
@@ -34,7 +37,10 @@ export function hasReceipt({ kind, state, ms }: StepEntry): boolean {
   return ms > 0 && state === 'done' && (kind === 'wait' || kind === 'message')
 }
 
-/** The completed waits of a run, by receipt. */
+/**
+ * An index of a run's completed `waitFor` calls by receipt, which is a hash that identifies the message that each call
+ * consumed.
+ */
 export class Receipts {
   readonly #waits = new Map<number, readonly StepEntry[]>()
 

@@ -32,6 +32,7 @@ export interface StepRetryOptions {
   readonly payload?: string | undefined
   /** The display name of the first step to execute again. All later steps are also repeated. */
   readonly from?: string | undefined
+  /** If true, stored steps that the handler no longer calls are ignored. */
   readonly asItIs?: boolean | undefined
 }
 
@@ -88,7 +89,8 @@ export function prepareStepsForRetry(steps: Steps): void {
 }
 
 function wasCompensated(steps: Steps): boolean {
-  // Despite the note, a later attempt may have run compensations if the attempt that wrote the note was lost.
+  // The `notUndone` note says that no compensation ran, but it can be stale. If the attempt that wrote it was lost, a
+  // later attempt may have run compensations, so the entries are checked too.
   const isTried = (): boolean => [...steps.values()].some(({ kind }) => kind === 'undo')
   return steps.isCompensating && (noteOf(steps, NOTE.notUndone) !== true || isTried())
 }
@@ -123,7 +125,8 @@ function rewindTo(steps: Steps, first: StepEntry): void {
   const all = [...steps.values()]
   const isBefore = (entry: StepEntry | undefined): boolean =>
     entry !== undefined && isSettledCall(entry) && entry.order < first.order
-  // Retain every group of a retried `run.all()` call, because children of the failed group count toward the later one.
+  // Each retry of a `run.all()` call has its own group of child entries. All of these groups are retained, because the
+  // retry reuses child results from the failed try.
   const isGroupRetained = (group: string): boolean =>
     retainedCalls.has(`all ${originalKeyOf(group)}`) && steps.get('all', group)?.state !== 'open'
   const retainedCalls = new Set(all.filter(isBefore).map(({ kind, key }) => `${kind} ${originalKeyOf(key)}`))

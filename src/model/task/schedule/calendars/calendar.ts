@@ -41,7 +41,7 @@ export type CalendarsByName = ReadonlyMap<string, Calendar>
 const EXPIRY_WARNING_MS = 60 * DAY_MS
 export const WEEKDAYS = ['mon', 'tue', 'wed', 'thu', 'fri', 'sat', 'sun']
 const WEEK_MS = 7 * DAY_MS
-/** 1970 began on a Thursday. */
+/** The first Monday after the Unix epoch, 1970-01-05, in epoch ms. */
 const FIRST_MONDAY = 4 * DAY_MS
 
 export function calendarView(name: string, calendar: Calendar): CalendarView {

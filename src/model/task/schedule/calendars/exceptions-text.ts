@@ -21,7 +21,10 @@ export function exceptionsText(schedule: RecurringSchedule): string {
   return parts.map(part => (part ? `, ${part}` : '')).join('')
 }
 
-/** Skipped days are stored with the task's jitter added to both ends. */
+/**
+ * Shifts a skip of whole days back to midnight for display. Such a skip is stored with the task's jitter added to both
+ * ends.
+ */
 function withoutJitter(skip: Skip, schedule: RecurringSchedule): Skip {
   const { jitterMs = 0 } = schedule
   const zone = zoneOf(zoneNameOf(schedule))

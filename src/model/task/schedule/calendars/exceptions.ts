@@ -68,7 +68,7 @@ export class ScheduleExceptions {
   }>
   readonly #closed: TimeSet
   readonly #closedDays: TimeSet
-  /** The closed times, without any adjustment for jitter. */
+  /** The times at which the calendars forbid a run, without any adjustment for jitter. */
   readonly #closedWithoutJitter: TimeSet
   readonly #delayMs: number
   #lookupsLeft = 0
@@ -114,7 +114,8 @@ export class ScheduleExceptions {
     const closedWithoutJitter = union(named.map(({ all }) => all))
     this.#calendars = named.map(({ all, days, hours, ...calendar }) => ({
       ...calendar,
-      // The intersection closes an occurrence that its jitter moves from closed hours into a closed day.
+      // With jitter, excluded days are checked before the delay is added, and excluded hours after it. The intersection
+      // also excludes an occurrence that the delay moves from excluded hours into an excluded day.
       closed:
         delayMs === 0
           ? all
@@ -178,13 +179,16 @@ export class ScheduleExceptions {
     return this.#farthestMoveOrigin(Math.max(this.#lastOpenTime(at - 1), at - MOVE_MS_MAX), -1)
   }
 
-  /** Whether `otherwise` moved the occurrence at `at` to the edge of closed hours. */
+  /**
+   * Returns true if the task's `otherwise` option moved an occurrence to `at`, directly before or after hours that a
+   * calendar excludes.
+   */
   isMovedToEdge(at: number): boolean {
     const { otherwise } = this.#schedule
     if (otherwise === undefined || this.#base(at - 1) === at) return false
     const edge = otherwise === 'next' ? at : at + MINUTE_MS
     const isEdgeOf = (timeSet: TimeSet): boolean => timeSet(edge - 1).isIn !== timeSet(edge).isIn
-    // The edges of closed days include the jitter.
+    // Only boundaries of excluded hours count. The boundaries of excluded days are already shifted by the jitter.
     return isEdgeOf(this.#closed) && !isEdgeOf(this.#closedDays)
   }
 

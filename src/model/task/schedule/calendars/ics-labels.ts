@@ -15,7 +15,8 @@ export function labelOf(event: Component, series?: EventLabel): EventLabel {
   // Google puts the kind of day on the first line of the description.
   const [kind = '', hint = ''] = textOf('DESCRIPTION').split(/\\n/i).map(unescaped)
   const isGoogleHoliday = /^\d{8}_.*@google\.com$/.test(textOf('UID'))
-  // In every language, the second line of an observance is a path through Google's settings.
+  // Detect observances, which are not days off. Google's feeds are translated, but an observance's description always
+  // has a second line that refers to Google's settings.
   const isObservance =
     /^observance(?:$| in\b)/i.test(kind.trim()) ||
     (isGoogleHoliday ? /Google/ : /^[^<]*Google[^<]*[\s”]>\s/).test(hint)

@@ -349,7 +349,8 @@ class EventReader {
     const { UNTIL, COUNT, ...rule } = start.isDate ? ofDays : read
     const uncounted = new RuleStepper(rule, start.local)
     const firstTime = uncounted.nextLocal(start.local)
-    // Rules for Easter step by 19 years, and may first match beyond the stepper's search.
+    // A rule without a match is normally an error. Rules that skip years are exempt, because their first match may lie
+    // beyond the search limit. For example, Easter is written as rules that repeat every 19 years.
     const isSparse = rule.FREQ === 'YEARLY' && rule.INTERVAL > 1
     if (firstTime === NONE && !isSparse)
       throw icsLineError(property.line, 'has a recurrence rule that matches no date.')
@@ -408,7 +409,10 @@ class EventReader {
     return clock(local)
   }
 
-  /** An IANA name follows Node's rules, which are newer than the file's. A Windows name follows the file's VTIMEZONE, if there is one. */
+  /**
+   * Returns a function that converts local times in the zone `tzid` to timestamps. An IANA name uses Node's rules,
+   * which are newer than the file's. A Windows name uses the file's VTIMEZONE, if there is one.
+   */
   #converterFor(tzid: string, line: number): (local: number) => number {
     const name = this.#zones.has(tzid) ? zoneInPath(tzid) : ianaZoneOf(tzid)
     if (name !== undefined) return local => localToInstant(local, name)

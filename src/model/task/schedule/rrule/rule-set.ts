@@ -108,7 +108,10 @@ function parseRuleSet(given: string): ParsedRuleSet {
   return { text, rule: rules[0], start: stamps.DTSTART[0], added: stamps.RDATE, excluded: stamps.EXDATE }
 }
 
-/** Only a rule that fires at least once an hour keeps its pace when a missing hour is skipped and a repeated hour runs twice. */
+/**
+ * Returns true if the rule repeats at least hourly. By default, such a rule keeps its usual spacing across a daylight
+ * saving transition: a missing hour is skipped, and a repeated hour runs twice.
+ */
 function isEveryHour({ FREQ, INTERVAL, BYHOUR, BYMINUTE }: Rule): boolean {
   const stepSeconds = (SLOT_SECONDS[FREQ] ?? NONE) * INTERVAL
   return BYHOUR === undefined ? stepSeconds <= 3600 : stepSeconds < 3600 && BYMINUTE === undefined
