@@ -27,7 +27,10 @@ import { SupersededGenerations } from './superseded.ts'
  */
 export const ENDED_RUNS_MAX = 100
 
-/** The memory for displaced records. Beyond this size the oldest record is forgotten. */
+/**
+ * The memory limit for saved copies of at-least-once records that a strict task with the same ID has replaced. Beyond
+ * it, the oldest copy is discarded.
+ */
 const DISPLACED_BYTES_MAX = 8 * 1024 * 1024
 
 interface ChangeApplierParts<R extends Run> {
@@ -54,7 +57,10 @@ export interface Applied<R extends Run> {
   readonly forgotten: readonly R[]
   /** The change or copy belongs to the generation `loser`, and was ignored because this store has a greater generation. */
   readonly ignored?: { readonly loser: TaskRecord<R>; readonly winner: TaskRecord<R> } | undefined
-  /** A run that was opened here without a write now has a state from another version, whose times the merge has discarded. */
+  /**
+   * True if a run that this node opened but never journaled has received its state from another version of the task.
+   * The merge has discarded that version's schedule position.
+   */
   readonly hasUnwrittenTimes?: boolean
   readonly conflict?: Conflict | undefined
   readonly copy?: CopyVectors | undefined
@@ -67,8 +73,9 @@ export class ChangeApplier<R extends Run> {
   readonly #parts: ChangeApplierParts<R>
   readonly #superseded = new SupersededGenerations<R>()
   /**
-   * Ranges whose replicas may differ at equal version vectors. Another store has repeated the creation of a task whose record is gone
-   * here, or a strict task has taken precedence here and may have ended first elsewhere.
+   * Ranges whose replicas must compare their records, because they may differ despite equal version vectors. This
+   * happens if another member creates a task again after its record was dropped here. It also happens if a strict task
+   * wins an ID conflict here, but had already finished on another replica.
    */
   readonly recreated = new Set<number>()
   /** By id: copies of at-least-once records that the creation of a strict task has displaced. */
@@ -129,7 +136,11 @@ export class ChangeApplier<R extends Run> {
     this.#displaced.delete(id)
   }
 
-  /** To be called after `change`. Restores a displaced record if the change shows that the strict task had ended before its creation. */
+  /**
+   * Restores an at-least-once record that a strict task with the same ID replaced. This applies if the change shows
+   * that the strict task finished before that record was created, so the two never conflicted. Call this after
+   * `change()`.
+   */
   reinstate(range: number, change: Change): Applied<R> | undefined {
     const displaced = this.#displaced.size === 0 ? undefined : this.#displaced.get(change.id)
     if (displaced?.strictLife !== change.life || !change.dropped) return undefined
@@ -140,8 +151,9 @@ export class ChangeApplier<R extends Run> {
   }
 
   /**
-   * True if the strict `record` wins against the greater generation `other`. `seen`: the version vector of the store that has `other`.
-   * If that store has seen the strict task, the task has finished and `record` is only a stale copy.
+   * Resolves an ID conflict. Returns true if the strict task `record` wins against `other`, a newer task with the same
+   * ID. `seen` is the version vector of the member that has `other`. If that member had seen the strict task, the
+   * strict task has already finished and `record` is only a stale copy.
    */
   prefers(record: TaskRecord<R>, other: TaskRecord<R>, seen: VersionVector | undefined): boolean {
     const { range, id, actor, definedN: n } = record
@@ -296,7 +308,10 @@ export function recordRequests(
   }
 }
 
-/** The id cannot have ended runs yet. Searching for them would force the history to index all recent results. */
+/**
+ * True if no earlier task can have used this ID. The caller then skips the search for earlier results, which would
+ * force all recent results to be indexed.
+ */
 function isCreatedOnce({ definition, firstLife }: TaskRecord): boolean {
   return firstLife && definition.isGenerated && isStrict(definition.policy)
 }

@@ -32,7 +32,9 @@ interface DeferredBatch extends Pick<ChangeBatch, 'actor' | 'n' | 'count' | 'byt
 export class DeferredTask {
   readonly id: string
   readonly range: number
-  /** True if the task has other changes or may get more. */
+  /**
+   * True if a full record must be built, because the task has or may get changes besides its creation, starts and end.
+   */
   needsRecord: boolean
   creationBatch: DeferredBatch | undefined
   creationOffset = 0
@@ -148,12 +150,13 @@ export class DeferredChanges {
   }
 
   /**
-   * Removes the changes of staged records that were created and dropped while deferred, as most intents are. Such a record is never created
-   * again, so its end need not be stable.
+   * Discards the deferred changes of staged records (temporary records of the strict commit protocol) that were both
+   * created and dropped in those changes. A staged record is never created again, so this need not wait for all
+   * replicas.
    */
   skipStaged(range: number, isNew: (id: string) => boolean): void {
     const all = this.of(range)
-    // A range with strict changes has at least two actors.
+    // Strict changes are written under a separate actor, so a range with a single actor has nothing to discard.
     if (all.every(({ actor }) => actor === all[0]?.actor)) return
     const items = new Map<string, DeferredTask>()
     const other = new DeferredTask('', range, true)
@@ -273,7 +276,8 @@ class DeferredTasks {
   addOtherWriter(deferred: DeferredBatch): DeferredTask[] {
     for (const { bytes } of changesOf(deferred)) {
       const id = changeIdOf(new ByteReader(bytes))
-      // A staged id sorts above all generated ones, and would force the list to be indexed.
+      // Skip the temporary records of the strict commit protocol. Their IDs sort above all generated IDs, so adding one
+      // would force the lazy index to be built.
       if (!isStagedId(id)) this.#getOrCreate(id).needsRecord = true
     }
     return []
@@ -317,7 +321,10 @@ function withoutFinished(deferred: DeferredBatch, changeTasks: readonly Deferred
   return left
 }
 
-/** Larger batches are not searched for staged records, which mostly travel alone. */
+/**
+ * Only batches with at most this many changes are searched for the strict commit protocol's temporary (staged) records.
+ * Those records usually arrive in small batches.
+ */
 const STAGED_BATCH_MAX = 8
 const NOTHING: readonly DeferredBatch[] = Object.freeze([])
 

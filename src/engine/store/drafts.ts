@@ -1,11 +1,14 @@
 /**
- * Drafts: the working copies of strict records, and the changes to them that are not committed yet.
+ * Drafts are working copies of the records of strict (at-most-once and exactly-once) tasks. They hold the changes that
+ * are not committed yet.
  *
- * While a node holds the epoch of a range, the engine runs its usual transitions on drafts. The resulting changes are numbered and
- * collected in proposals. They reach the journal, the records, the history and the request log only when engine/mesh/ranges/proposals.ts publishes
- * them. When the node loses the epoch, it discards the drafts, and nothing has to be undone.
+ * Only the node that holds a range's epoch, which Raft grants, may change the range's strict tasks. That node runs the
+ * usual transitions on drafts, and collects the resulting changes in proposals. After the commit,
+ * engine/mesh/ranges/proposals.ts publishes a proposal, which applies it to the journal, the records, the history and
+ * the request log. If the node loses the epoch, it discards the drafts and has nothing to roll back.
  *
- * Invariant: in a mesh, the engine never changes a stored strict record directly. Tested by: test/engine/mesh/commit-before-apply.test.ts.
+ * Invariant: in a mesh, the engine never changes a stored strict record directly. Tested by:
+ * test/engine/mesh/commit-before-apply.test.ts.
  */
 
 import { invariant } from '../../errors.ts'
@@ -22,7 +25,7 @@ import { decodeSnapshot, encodeSnapshot } from './record-codec.ts'
 import type { KnownRequest } from './request-log.ts'
 import { UndecidedProposals } from './undecided-proposals.ts'
 
-/** A task, or a definition that is about to become one. */
+/** The range and delivery guarantee of an existing or new task. They decide whether a change to it needs consensus. */
 export interface Subject {
   readonly range: number
   readonly definition: { readonly policy: Pick<Policy, 'guarantee'> }
@@ -30,6 +33,7 @@ export interface Subject {
 
 interface Waiter {
   readonly done: (fate: ProposalOutcome) => void
+  /** True if the waiter also wants to be called when the commit stalls. */
   readonly isImpatient: boolean
 }
 
@@ -43,7 +47,10 @@ export class Proposal {
   readonly out = new ByteWriter(256)
   waiters: Waiter[] = []
   readonly requests: Array<KnownRequest & { readonly caller: string; readonly n: number }> = []
-  /** Raft was asked to commit the proposal, so a later owner may publish it. */
+  /**
+   * True once Raft was asked to commit the proposal. From then on, a later owner of the range may apply it even if this
+   * node fails.
+   */
   isSubmitted = false
 
   constructor(n: number) {
@@ -80,7 +87,7 @@ export class RangeDrafts<R extends Run> implements Tenure {
     return this.current.n + this.current.count
   }
 
-  /** The number of the first change that is not published. */
+  /** The sequence number of the first proposed change that has not been committed and applied yet. */
   get pendingFrom(): number {
     return (this.sealed[0] ?? this.current).n
   }
@@ -132,7 +139,10 @@ export class Drafts<R extends Run> {
 
   // --- tenures (the periods in which this node holds a range's epoch)
 
-  /** This node holds the epoch from now on. Its changes are numbered under `actor`, starting at `n`. */
+  /**
+   * Starts collecting drafts for a range, after this node has acquired the right to change its strict tasks (the
+   * epoch). The changes are numbered under `actor`, starting at `n`.
+   */
   open(range: number, epoch: number, actor: number, n: number): RangeDrafts<R> {
     const drafts = new RangeDrafts(this, range, epoch, { actor, actors: this.#actors }, n)
     this.#ranges.set(range, drafts)
@@ -159,7 +169,10 @@ export class Drafts<R extends Run> {
     drafts.records.clear()
   }
 
-  /** Undefined unless this node holds the epoch of the range. */
+  /**
+   * Returns the range's drafts, or undefined if this node does not hold the right to change its strict tasks (the
+   * epoch).
+   */
   in(range: number): RangeDrafts<R> | undefined {
     return this.#ranges.size === 0 ? undefined : this.#ranges.get(range)
   }
@@ -185,7 +198,10 @@ export class Drafts<R extends Run> {
 
   // --- reading
 
-  /** The draft of a task, if it has one. The draft of a task that is about to end is `gone`. */
+  /**
+   * Returns the task's uncommitted working copy, if it has one. The copy has `gone` set if the end of the task has been
+   * proposed.
+   */
   find(id: string): TaskRecord<R> | undefined {
     return this.#ranges.size === 0 ? undefined : this.#ranges.get(this.#memory.rangeOf(id))?.records.get(id)
   }
@@ -217,19 +233,24 @@ export class Drafts<R extends Run> {
     drafts.records.set(draft.id, draft)
   }
 
-  /** A request that an unpublished change has executed. */
+  /**
+   * Looks up a request that was executed but whose change is not committed yet, so that a retry is not executed twice.
+   */
   request(caller: string, n: number): KnownRequest | undefined {
     return this.#requests.size === 0 ? undefined : this.#requests.get(caller)?.get(n)
   }
 
   // --- writing
 
-  /** True inside `together` for a strict task. */
+  /** True while a `together()` callback runs for a strict task. Its writes then join that task's proposal. */
   get isProposing(): boolean {
     return this.#transaction !== undefined
   }
 
-  /** If the subject is strict, every record that `write` creates or drops shares the fate of the subject's change. */
+  /**
+   * Runs `write` as a transaction. If `subject` is a strict task, all records that `write` creates or drops are
+   * committed or discarded atomically with that task's change.
+   */
   together<T>(subject: Subject, write: () => T): T {
     const before = this.#transaction
     this.#transaction = this.for(subject)
@@ -254,7 +275,10 @@ export class Drafts<R extends Run> {
     return this.#isBypassed
   }
 
-  /** The drafts that take the subject's next change. Undefined if that change is written directly. */
+  /**
+   * Returns the drafts in which the task's next change must be proposed, or undefined if the change needs no consensus
+   * and is journaled directly.
+   */
   for({ range, definition, id }: Subject & { readonly id?: string }): RangeDrafts<R> | undefined {
     if (this.#transaction?.range === range) return this.#transaction
     if (!isStrict(definition.policy) || this.#isBypassed) return undefined
@@ -270,7 +294,8 @@ export class Drafts<R extends Run> {
     if (record.tenure === undefined) {
       invariant(!this.#memory.has(record), 'a stored record is not replaced by a proposal')
       record.outbox = this.#memory.isOutbox(record.range, record.id)
-      // Other tasks change without a commit, so they must not start before their creation is published.
+      // Hide a new outbox record or at-least-once task until its creation is committed. Its later changes need no
+      // commit, so it could otherwise start too early.
       record.gone = record.outbox || !isStrict(definition.policy)
       this.#add(drafts, record)
     }
@@ -315,7 +340,7 @@ export class Drafts<R extends Run> {
     else known.set(n, request)
   }
 
-  /** The proposal that is published next, if this node has made it under `actor`. */
+  /** Returns the range's oldest proposal that awaits its commit, provided that this node wrote it as `actor`. */
   nextProposal(range: number, actor: number): Proposal | undefined {
     const drafts = this.in(range)
     return drafts?.writer.actor === actor ? drafts.sealed[0] : undefined
@@ -331,7 +356,10 @@ export class Drafts<R extends Run> {
     }
   }
 
-  /** Change `n` of the task was published. Returns the task's draft. A draft whose end is published is no longer needed. */
+  /**
+   * Called after change `n` of a task was committed and applied. Returns the task's draft, and discards the draft if
+   * the task has now finished.
+   */
   published(range: number, id: string, n: number): TaskRecord<R> | undefined {
     const records = this.in(range)?.records
     const draft = records?.get(id)

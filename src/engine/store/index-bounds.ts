@@ -18,7 +18,7 @@ const UNKNOWN = '\uffff'
 const FUTURE_IDS_MAX = 1000
 
 export class NewestIds {
-  /** The bound of each range. A range without an entry has no generated IDs in the index. */
+  /** For each range, an upper bound on the generated task IDs on disk. A range without an entry has none. */
   readonly #bounds = new RecentMap<number, string>()
 
   /** Raises the bound for an ID that is about to be written to the index. */
@@ -80,7 +80,7 @@ async function boundOf(store: Store, range: number, nowId: string): Promise<stri
 // reaches the disk. A deletion leaves the bound too low, which only costs a read.
 
 export class NextDue {
-  /** The bound of each range. A missing entry means that the bound is unknown. */
+  /** For each range, a lower bound on the next due time on disk. A missing entry means that the bound is unknown. */
   readonly #bounds = new Map<number, number>()
 
   /** Resets the bound before a scan of the range. Entries lower it as they are found or written. */

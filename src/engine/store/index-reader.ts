@@ -87,7 +87,8 @@ export class IndexReader<R extends Run> {
     if (ids.some(id => this.peek(id) === undefined))
       await this.#loadAndPin(ids.map(id => ({ range: memory.rangeOf(id), id })))
     const records = ids.map(id => memory.live.get(id))
-    // A draft is valid only while its record is in memory, so the record must stay until the caller has used it.
+    // Pin the records of strict tasks until the caller has used them. Evicting a record would invalidate its working
+    // copy (draft).
     const strict = memory.replicated
       ? records.flatMap(each => (each && isStrict(each.definition.policy) ? each : []))
       : []

@@ -107,7 +107,10 @@ export class Journal {
   #spare = new ByteWriter(64 * 1024)
   #entryAt = -1
   #changes = 0
-  /** The number of uncommitted lazy changes. `#lazyUntil` is their deadline in monotonic ms. */
+  /**
+   * The number of uncommitted changes that no caller awaits, and that may therefore wait to share a later commit.
+   * `#lazyUntil` is their deadline in monotonic ms.
+   */
   #lazy = 0
   #lazyUntil = 0
   readonly #lazyWake: EarliestTimer
@@ -117,7 +120,7 @@ export class Journal {
   #closed: JournalSegment[] = []
   #waiting: AfterSync[] = []
   #committing: AfterSync[] = []
-  /** When the first callback in `#waiting` and in `#committing` was registered, in monotonic ms. */
+  /** When the first callback for the next commit, and for the commit in flight, was registered (monotonic ms). */
   #waitingSince = 0
   #committingSince = 0
   #isWriting = false
@@ -286,7 +289,10 @@ export class Journal {
     this.#syncDue = true
   }
 
-  /** Changes appended until `endLazy()` gets the returned number are lazy: they may wait to be written together with later changes. */
+  /**
+   * Starts a group of lazy changes, which may wait to share a commit with later changes. Pass the returned number to
+   * `endLazy()` to end the group.
+   */
   beginLazy(): number {
     if (this.#lazy === 0) this.#lazyUntil = this.#clock.monotonic() + this.#options.lazyMs
     return this.#changes

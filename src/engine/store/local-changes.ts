@@ -19,7 +19,7 @@ export interface ChangeSink {
 }
 
 export interface RangeSink {
-  /** `actor` and `nextN` form the dot of the next change. */
+  /** The writer ID of the next change. Together with the sequence number `nextN`, it identifies that change. */
   readonly actor: number
   readonly nextN: number
   /** True if the range has no other replica, and no former replica still has to respond. */
@@ -38,7 +38,7 @@ export interface LocalChanges {
   actorOf(range: number): number
   /** Starts a change in a range, and returns the writer for its body. */
   begin(range: number): ByteWriter
-  /** Ends the change, and adds its dot to its record. */
+  /** Finishes the journal entry, and notes the change's ID (actor and sequence number) in the record. */
   end(record: TaskRecord): void
 }
 

@@ -32,6 +32,7 @@ class EndedRecordEntry<R extends Run> implements EndedEntry<R> {
   readonly record: TaskRecord<R>
   readonly endAt: number
   readonly bytes: number
+  /** True if the record was loaded from the index and has not changed since. */
   readonly isRead: boolean
   slot = -1
 
@@ -297,7 +298,9 @@ const EMPTY_SLOTS_MAX = 256
 const RECORD_BYTES = 400
 const RUN_BYTES = 200
 
-/** The key cannot collide with a task ID, because IDs contain no control characters. */
+/**
+ * Returns the map key of an outbox record. It cannot collide with a task ID, because IDs contain no control characters.
+ */
 function outboxKey(range: number, id: string): string {
   return `${range}\u0001${id}`
 }

@@ -74,7 +74,10 @@ export interface MeshRecordsHost<R extends Run> extends DraftsHost<R> {
    * without reaching any replica on this side.
    */
   keepsEnds?(): boolean
-  /** Some members do not store every range, so a later partition may leave one side without any replica. */
+  /**
+   * Whether some members do not replicate every range. A network partition could then leave one side without any
+   * replica of a range.
+   */
   hasSpares?(): boolean
   beforeCopy?(range: number, id: string): void
 }
@@ -87,7 +90,10 @@ export interface Published<R extends Run> extends Applied<R> {
   readonly isNew: boolean
   /** True if the run history stored a finished run from this change, instead of only counting it. */
   readonly hasPastRun: boolean
-  /** Undefined if the change was proposed in an earlier epoch. */
+  /**
+   * This node's working copy of the task. Undefined if the change was proposed before this node last acquired the
+   * range.
+   */
   readonly draft: TaskRecord<R> | undefined
 }
 
@@ -130,7 +136,10 @@ const APPLY_BATCH_CHANGES = 64
 const HISTORY_DECODE_INTERVAL_MS = 1000
 /** Beyond this size no more changes are deferred, and waiting ones are applied. */
 const DEFERRED_BYTES_MAX = 64 * 1024 * 1024
-/** A cancel is retained for this many request windows after the creation. The excess covers the detection of a partition. */
+/**
+ * How long a cancelled task's record is retained after its creation, as a multiple of the request deduplication window.
+ * This keeps a retried creation from reviving the task. The extra half allows time to detect a partition.
+ */
 const RETRY_WINDOWS = 1.5
 const ALL = Number.POSITIVE_INFINITY
 const NONE = Number.NEGATIVE_INFINITY
@@ -224,7 +233,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const own = this.drafts.nextProposal(range, actor)
     for (let next = n; reader.remaining > 0; next++) {
       const known = own?.definitions[next - own.n]
-      // The memtable remembers the range, and need not hash the id again.
+      // Prime the memtable's cache with the known range, so that it need not hash the ID again.
       if (known !== undefined) this.#parts.memory.rangeOf(known.id, known.range)
       this.#publish(range, actor, next, this.#decodeChange(reader.lenBytes(bytes.length), known), now)
     }
@@ -288,7 +297,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       record.kept = []
     }
     this.updated(record, update)
-    // No late change can revive a staged record, so it does not wait for the other replicas.
+    // Drop a temporary record of the strict commit protocol immediately, because no late change can revive it. Other
+    // records stay until all replicas know that they finished.
     if (isStaged(record.definition)) this.#drop(record)
     else memory.put(record)
   }
@@ -365,7 +375,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     )
   }
 
-  /** Notifies the host of an applied change, and of the record that the change reinstates. */
+  /**
+   * Notifies the engine of an applied change. If the change restores a record that lost an ID conflict, that record is
+   * reported too.
+   */
   #report(range: number, change: Change, applied: Applied<R>, segment: number): void {
     const { host, history } = this.#parts
     // The merge ignores the runs of a superseded generation, so only other replicas have them in their history.
@@ -391,7 +404,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return change
   }
 
-  /** Returns and clears the flag that says that the range's replicas must compare their records (Fold.recreated). */
+  /** Returns and clears the flag that says that the range's replicas may differ and must compare their records. */
   takeRecreated(range: number): boolean {
     return this.#applier.recreated.delete(range)
   }
@@ -534,7 +547,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       }
     }
     const stable = this.#stable.get(range)
-    // The stable version vector was reported before these records existed.
+    // Drop the finished records that all replicas already have. They had not been built yet when replication reported
+    // that.
     if (stable !== undefined) this.#dropStable(range, stable)
   }
 
@@ -783,7 +797,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 }
 
-/** The creation of this cancelled task may still be retried. A caller learns a generated id only after its last retry. */
+/**
+ * True if a retry of the original `schedule()` call could recreate this cancelled task. That cannot happen with a
+ * generated ID, because the caller learns the ID only after its last retry.
+ */
 function mayBeRevived({ cancelled, definition }: TaskRecord, retriableSince: number): boolean {
   return (
     cancelled && definition.madeAt > retriableSince && !definition.isGenerated && !isStrict(definition.policy)

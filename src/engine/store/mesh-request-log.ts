@@ -32,13 +32,18 @@ interface RememberedRequest {
   readonly at: number
   answer: string | undefined
   dot: RequestDot | undefined
-  /** Another actor's execution of the request. It counts if the first change is lost. */
+  /**
+   * A second execution of the same request by another writer. It replaces the first execution if the first change is
+   * lost.
+   */
   repeated?: KnownRequest | undefined
 }
 
 interface MeshClientSession {
   readonly name: string
+  /** The caller has received the responses to all requests below this number. */
   mark: number
+  /** Requests up to this number have expired from the log. */
   forgotten: number
   seenAt: number
   /** The requests that only created a task, and need no stored response. */
@@ -61,9 +66,12 @@ type StoredCaller = [
 ]
 
 const RESPONSE_BYTES_MAX = 4096
-/** A range copy with a longer span is rejected as corrupt. */
+/** The maximum number of consecutive requests in one entry of a range copy. A larger count is rejected as corrupt. */
 const SPAN_MAX = 1_000_000
-/** Format 2 has one request in each entry. */
+/**
+ * The format version of the request log in a range copy. Format 3 groups consecutive requests into one entry, whereas
+ * format 2 has one entry per request.
+ */
 const EXTRAS_FORMAT = 3
 /** The minimum encoded size of a request in a range copy, excluding its response. */
 const EXTRA_BYTES_MIN = CALLER_BYTES + START_ID_BYTES + 11
@@ -79,12 +87,15 @@ export class MeshRequestLog implements Requests {
   #unstored: RememberedRequest[] = []
   #unstoredSpans: Array<{ readonly caller: MeshClientSession; readonly span: RequestSpan }> = []
   #dirtyCallers = new Set<MeshClientSession>()
-  /** Values on disk, oldest first. */
+  /** The batches of requests that are stored on disk, one per flushed journal segment, oldest first. */
   #values: Array<{ readonly seq: number; readonly newestAt: number }> = []
   /** The request log from before the store joined a mesh. */
   #standaloneLog: { readonly log: RequestLog; readonly until: number } | undefined
   #sweptAt = Number.NEGATIVE_INFINITY
-  /** Requests whose strict changes are proposed. They are known to `find`, and are neither stored nor copied. */
+  /**
+   * Looks up requests whose changes still await a consensus commit. `find` returns them, but they are not persisted or
+   * sent to other replicas.
+   */
   proposed: { request(caller: string, n: number): KnownRequest | undefined } | undefined
 
   isLost: (dot: RequestDot) => boolean = () => false
@@ -99,7 +110,8 @@ export class MeshRequestLog implements Requests {
     known.mark = mark
     this.#dirtyCallers.add(known)
     known.spans.dropBelow(mark)
-    // Numbers are nearly in order: the few that are skipped here expire by age.
+    // Discard the requests whose responses the caller has received. Entries are nearly sorted, so stop at the first
+    // newer one. Any that this misses expire by age.
     for (const n of known.entries.keys()) {
       if (n >= mark) break
       known.entries.delete(n)
@@ -116,7 +128,10 @@ export class MeshRequestLog implements Requests {
     return undefined
   }
 
-  /** The execution of the request whose change is not lost. */
+  /**
+   * Returns the recorded execution of a request. If its change was lost, falls back to a second execution by another
+   * writer, if any.
+   */
   #surviving(caller: string, n: number): KnownRequest | undefined {
     const first = this.peek(caller, n)
     if (first?.dot === undefined || !this.isLost(first.dot)) return first
@@ -419,7 +434,7 @@ export interface CopiedRequests {
   readonly marks: ReadonlyMap<string, number>
 }
 
-/** Throws CorruptBytes. */
+/** Decodes the request log entries that arrive with a range copy. Throws CorruptBytes. */
 export function decodeExtras(range: number, bytes: Uint8Array, actors: Actors): CopiedRequests {
   if (bytes.length > EXTRAS_BYTES_MAX) throw new CorruptBytes(`requests of ${bytes.length} bytes`)
   const reader = new ByteReader(bytes)

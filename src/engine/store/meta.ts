@@ -137,7 +137,10 @@ export function writeRegistrations(
   })
 }
 
-/** A corrupt list does not prevent startup. The attempts are retried, as if their clients had died. */
+/**
+ * Decodes the saved list of connected clients. A corrupt list is treated as empty, so their attempts are retried as if
+ * the clients had died.
+ */
 function readRegistrations(bytes: Uint8Array | undefined): readonly StoredRegistration[] {
   try {
     return bytes === undefined
@@ -277,7 +280,7 @@ export function encodeVector(vector: IndexVector): Uint8Array {
   return toChecksummedJson(latest.map(([actor, ns]) => [actor, [...ns]]))
 }
 
-/** Throws STORE_CORRUPT. */
+/** Decodes the stored version vector of the index. Throws STORE_CORRUPT. */
 export function decodeVector(bytes: Uint8Array | undefined, ranges: number): IndexVector {
   if (bytes === undefined) return new Map()
   return parseChecksummedJson(bytes, "the index's context", value => {

@@ -77,7 +77,8 @@ export class RangeStates {
     const state = this.all.get(range)
     if (state === undefined || state.vector.of(actor) >= n) return
     let { vector } = state
-    // So many missing changes must have come from a range copy. Other replicas have them, and this change too.
+    // Leave the version vector unchanged if the gap is too large to list. That many changes must have come from a range
+    // copy, so other replicas have them and this change too.
     if (fillsGaps && n - vector.of(actor) > HOLES_MAX) return
     for (let missing = vector.of(actor) + 1; missing < n; missing++) {
       if (!fillsGaps)

@@ -277,7 +277,7 @@ export function encodeExport<R extends Run>(record: TaskRecord<R>): Uint8Array {
   return encodeSnapshot(out, copy, NO_ACTORS, true)
 }
 
-/** Throws CorruptBytes. */
+/** Decodes a task record that `encodeExport` produced. Throws CorruptBytes. */
 export function decodeExport<R extends Run>(
   bytes: Uint8Array,
   range: number,

@@ -186,7 +186,8 @@ export class MeshBlobReader<R extends Run> implements BlobReader {
       return
     }
     if (isOwn && base !== undefined && change.definition === undefined && change.life > base.life) {
-      // The index has the previous generation. The newer one was never flushed, because its end follows in the journal.
+      // Drop the stale record of an earlier task with this ID. The task that this change belongs to never reached the
+      // index, because it finishes later in the journal.
       this.#applier.drop(base, REPLAYED_SEGMENT)
       base = undefined
     }

@@ -89,7 +89,8 @@ export class StandaloneBlobReader<R extends Run> implements BlobReader {
     let base = memory.live.get(change.id)
     if (base?.includes(actor, n)) return restoreResults(history, base, change, actor)
     if (base !== undefined && change.definition === undefined && change.life > base.life) {
-      // The index has the previous generation. The newer one was never flushed, because its end follows in the journal.
+      // Drop the stale record of an earlier task with this ID. The task that this change belongs to never reached the
+      // index, because it finishes later in the journal.
       base.life = change.life
       this.#drop(base)
       base = undefined

@@ -39,7 +39,7 @@ export interface ReplayInput<R extends Run> {
   /** True if the journal has gaps that must not fail the startup. */
   readonly toleratesGaps: boolean
   readonly isInDatabase: boolean
-  /** Epoch ms. */
+  /** The time of this startup, in epoch ms. */
   readonly now: number
 }
 
@@ -50,6 +50,7 @@ export interface ReplayResult {
   readonly changes: number
   /** The sequence numbers of torn, corrupt and missing blobs. */
   readonly cut: readonly number[]
+  /** The period whose changes are missing from the journal, if any. */
   readonly lack: Lack | undefined
 }
 
@@ -99,8 +100,8 @@ export async function replay<R extends Run>(
 }
 
 /**
- * From this many lookups on, it is cheaper to read a database's ID bounds first. Most tasks in the journal are too new
- * to be in the index.
+ * With at least this many records to look up in a database, replay first reads each range's highest stored ID. That
+ * avoids most lookups, because most tasks in the journal are too new to be in the index.
  */
 const ID_BOUNDS_THRESHOLD = 500
 
@@ -109,7 +110,9 @@ export class BaseRecordLoader<R extends Run> {
   readonly #input: ReplayInput<R>
   /** Keys that the index does not have. */
   readonly #absent = new Set<string>()
-  /** These bounds stay valid, because no record is added to the index during replay. */
+  /**
+   * The highest generated ID in each range of the index. It stays valid, because replay adds no record to the index.
+   */
   #newest: NewestIds | undefined
 
   constructor(input: ReplayInput<R>) {

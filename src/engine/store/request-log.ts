@@ -27,7 +27,7 @@ export interface KnownRequest {
 
 /** The interface of both the standalone request log and the mesh request log (mesh-request-log.ts). */
 export interface Requests {
-  /** Set in a mesh: no reachable replica has this change, so its request may be executed again. */
+  /** Returns true if no reachable replica has this change, so its request may be executed again. Only set in a mesh. */
   isLost?: (dot: RequestDot) => boolean
   /** Records that the caller has received the responses to all requests below `mark`. */
   raiseMark(caller: string, mark: number, now: number): void
@@ -61,6 +61,7 @@ interface Span {
 }
 
 interface ClientSession {
+  /** The caller has received the responses to all requests below this number. */
   mark: number
   /** The highest request number so far. */
   highest: number
@@ -121,7 +122,10 @@ export class RequestLog implements Requests {
     else known.spans.push({ from, to, at: now, answer })
   }
 
-  /** A standalone store ignores the dot, because a local sync is enough to acknowledge a request. */
+  /**
+   * Records one executed request. A standalone store does not need the ID of its change, because it waits for no
+   * replicas.
+   */
   learn(caller: string, n: number, at: number, answer: string | undefined): void {
     this.add(caller, n, n, at, answer)
   }
@@ -150,7 +154,7 @@ export class RequestLog implements Requests {
     return toChecksummedJson([...this.#callers])
   }
 
-  /** Throws STORE_CORRUPT. */
+  /** Loads the requests that `encode` saved. Throws STORE_CORRUPT. */
   decode(bytes: Uint8Array): void {
     const callers = parseChecksummedJson(bytes, "the store's list of requests", value => {
       if (!Array.isArray(value) || !value.every(isEntry)) throw new TypeError('expected a list of callers')

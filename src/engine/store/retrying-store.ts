@@ -95,7 +95,7 @@ export class RetryingStore {
         if (this.#stopping.signal.aborted) throw error
         if (isCarillonError(error, 'STORE_UNREACHABLE')) {
           this.#failedOperations.add('read')
-          // Writes would not get through, either.
+          // Start the shared recovery, which also blocks writes, because they cannot reach the database either.
           this.#recovery ??= this.#recover(error)
           await this.#recovery
           continue

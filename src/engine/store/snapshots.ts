@@ -44,7 +44,7 @@ export class Snapshots<R extends Run> {
     this.#parts = parts
   }
 
-  /** Must be called between turns, when no group of changes is partly written. */
+  /** Takes a snapshot of these ranges. Call this between turns, when no group of changes is partly written. */
   take(ranges: readonly number[]): Snapshot<R> {
     const snapshot: Snapshot<R> = new Snapshot(this.#parts, ranges, () => this.#open.delete(snapshot))
     this.#open.add(snapshot)
@@ -165,7 +165,10 @@ export class Snapshot<R extends Run> {
   }
 }
 
-/** The code tells callers that a new backup can succeed. */
+/**
+ * Creates the error for a snapshot that can no longer be read. Its code, NOT_OWNER, tells callers that a retry can
+ * succeed.
+ */
 export function snapshotLost(why: string): CarillonError {
   return new CarillonError(
     'NOT_OWNER',

@@ -1,4 +1,7 @@
-/** Writes and finds the staged records of the strict commit protocol (model/task/staged.ts). */
+/**
+ * Writes and finds staged records. The commit protocol for strict tasks stores its temporary data in these internal
+ * task records, so that normal replication carries the data (model/task/staged.ts).
+ */
 
 import { type Run, TaskRecord } from '../../model/task/record.ts'
 import {
@@ -10,10 +13,13 @@ import {
 } from '../../model/task/staged.ts'
 import type { TaskStore } from './task-store.ts'
 
-/** Records that one read of the index returns. Most ranges have no staged record. */
+/** The size of the first page read from the index. It is small, because most ranges have no staged records. */
 const PAGE = 16
 
-/** Writes a staged item, and returns the records that hold its parts. `now` is in epoch ms. */
+/**
+ * Stores temporary data of the strict commit protocol in one or more internal records, and returns them. `now` is in
+ * epoch ms.
+ */
 export function stage<R extends Run>(
   store: TaskStore<R>,
   range: number,
@@ -38,7 +44,7 @@ export function unstage<R extends Run>(store: TaskStore<R>, parts: readonly Task
   for (const part of parts) if (!store.workingCopyOf(part).gone) store.updated(part, { dropped: true })
 }
 
-/** The items of a range that are in memory, including those whose removal is only proposed. */
+/** Returns the range's staged items of one kind from memory. An item is included until its removal is committed. */
 export function staged<R extends Run>(
   store: TaskStore<R>,
   range: number,

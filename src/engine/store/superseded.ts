@@ -12,13 +12,16 @@ import { type Run, TaskRecord } from '../../model/task/record.ts'
 
 /** Beyond this number the least recently changed record is dropped. */
 const RECORDS_MAX = 10_000
-/** A record is dropped when another one changes this much later, ms. A replica sends its backlog faster. */
+/** A rebuilt record is discarded after this long without a change. A replica sends its whole backlog in less time. */
 const IDLE_MS = 60_000
 
 export class SupersededGenerations<R extends Run> {
   readonly #entries = new Map<string, { readonly record: TaskRecord<R>; readonly changedAt: number }>()
 
-  /** Returns the generation with the change applied, or undefined if the change adds nothing. */
+  /**
+   * Applies a change to the rebuilt record of a superseded task. Returns that record, or undefined if the change adds
+   * nothing.
+   */
   apply(
     change: Change,
     winner: TaskRecord<R>,

@@ -96,9 +96,11 @@ export interface TaskStoreHost<R extends Run> extends MeshRecordsHost<R> {
 
 export interface OpenedStore {
   readonly replayedChanges: number
+  /** The sequence numbers of torn, corrupt and missing journal blobs. */
   readonly cut: readonly number[]
   /** The period whose changes are missing from the journal, if any. */
   readonly lack: Lack | undefined
+  /** True if this startup created the store. */
   readonly fresh: boolean
   /** In a mesh: the ranges' states on disk. */
   readonly states: ReadonlyMap<number, RangeState>
@@ -365,12 +367,18 @@ export class TaskStore<R extends Run> {
     return record === undefined || record.gone ? undefined : this.workingCopyOf(record)
   }
 
-  /** The object that the engine works on: the record's draft if it has or needs one, else the record. */
+  /**
+   * Returns the object that the engine must modify. For a strict task in a mesh, that is a draft that holds uncommitted
+   * changes. Otherwise it is the record itself.
+   */
   workingCopyOf(record: TaskRecord<R>): TaskRecord<R> {
     return this.#mesh === undefined ? record : this.#mesh.drafts.of(record)
   }
 
-  /** The object to show for a stored record. A draft without uncommitted changes is preferred, because it also has the queued runs. */
+  /**
+   * Returns the version of a record that user queries may see. That is the working copy (draft) if all its changes are
+   * committed, because it also has the queued runs. Otherwise it is the stored record.
+   */
   visible(record: TaskRecord<R>): TaskRecord<R> {
     const drafts = this.#mesh?.drafts.in(record.range)
     const draft = drafts?.records.get(record.id)
@@ -385,7 +393,10 @@ export class TaskStore<R extends Run> {
     return new Promise(resolve => drafts.after(resolve, true))
   }
 
-  /** The task of this id, for checks of ownership. It is strict if its record is, or if a change of it is proposed. */
+  /**
+   * Returns a task's range and guarantee, for ownership checks. The task counts as strict if its record is strict or if
+   * it has an uncommitted draft.
+   */
   subjectOf(id: string): Subject {
     const record = this.#memory.live.get(id)
     const hasDraft = this.#mesh?.drafts.find(id) !== undefined
@@ -533,7 +544,10 @@ export class TaskStore<R extends Run> {
     return this.#mesh?.drafts.for(task)?.writer.actor ?? this.#changes.actorOf(task.range)
   }
 
-  /** Removes the task from the recent results. For a proposed change, this happens on publication instead. */
+  /**
+   * Removes the task from the recent results. If the task's changes need consensus, this does nothing, and the removal
+   * happens after the commit.
+   */
   removeResult(record: TaskRecord<R>): void {
     if (this.#mesh?.drafts.for(record) === undefined) this.history.remove(record.id)
   }
@@ -564,7 +578,8 @@ export class TaskStore<R extends Run> {
   updated(record: TaskRecord<R>, update: Update<R>): void {
     invariant(!record.gone, 'an ended record does not change')
     const drafts = this.#mesh?.drafts.for(record)
-    // An at-least-once task that stays live is changed directly, even beside a strict change.
+    // Propose changes to strict tasks, and removals that are part of a strict transaction. Other changes are journaled
+    // directly, even within such a transaction.
     if (drafts !== undefined && (update.dropped === true || isStrict(record.definition.policy))) {
       const timed = update.dropped === true ? { ...update, times: true } : update
       if (timed.times === true) record.raiseClosed()
@@ -685,7 +700,7 @@ export class TaskStore<R extends Run> {
     return this.#mesh?.drafts.in(range)?.records.get(id) ?? this.stored(range, id)
   }
 
-  /** Like `recordIn`, but ignores drafts. */
+  /** Returns a range's committed record from memory, ignoring any uncommitted working copy. */
   stored(range: number, id: string): TaskRecord<R> | undefined {
     return this.#memory.find(range, id)
   }
@@ -716,7 +731,10 @@ export class TaskStore<R extends Run> {
     this.#unflushed.add(record, this.#journal.segment)
   }
 
-  /** Evictions during replay are queued, because nothing can be journaled yet. */
+  /**
+   * Notifies the engine that a dead task has exceeded its retention limit. During replay, the ID is queued instead,
+   * because nothing can be journaled yet.
+   */
   #evictedDead(taskId: string): void {
     if (this.#evictedEarly === undefined) this.#host.evictedDead(taskId)
     else this.#evictedEarly.push(taskId)

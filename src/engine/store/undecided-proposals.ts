@@ -1,6 +1,6 @@
 /**
- * The proposals that this process had submitted to Raft when their tenure ended. Any later holder of the epoch may publish them, and
- * several holders may do so concurrently.
+ * Tracks the changes that this process had submitted to Raft when it lost a range, so that their outcome is unknown.
+ * Any later owner may apply them, and several owners may do so concurrently.
  *
  * Invariant: only the process that proposed the end of a strict run emits its event, and only once. Tested by
  * test/engine/mesh/strict-events.test.ts.
@@ -13,11 +13,17 @@ interface Undecided {
   readonly actor: number
   readonly from: number
   readonly below: number
-  /** The ends whose events were emitted. A range copy can deliver an end again. */
+  /**
+   * The finished runs whose events were already emitted. This prevents a duplicate event if a range copy delivers the
+   * same outcome again.
+   */
   readonly emitted: Set<string>
 }
 
-/** Each range remembers this many tenures. The next tenure decides the proposals of all earlier ones. */
+/**
+ * The number of past ownership periods remembered per range. A few are enough, because each new owner resolves all
+ * earlier proposals.
+ */
 const TENURES_MAX = 4
 
 export class UndecidedProposals {
@@ -31,7 +37,10 @@ export class UndecidedProposals {
     )
   }
 
-  /** Returns true once for a run whose end belongs to one of these proposals. */
+  /**
+   * Returns true if this process proposed the run's outcome and must now emit its event. Later calls for the same
+   * outcome return false.
+   */
   takeEnd(range: number, { actor, n, instant }: Run): boolean {
     const found = this.#byRange
       .get(range)

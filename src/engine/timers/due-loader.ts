@@ -132,7 +132,8 @@ export class DueLoader<R extends Run> {
 
   /** Marks a due record that was evicted because the run queue is full. It is reloaded when there is room. */
   markForReload(range: number, due: number, id: string): void {
-    // Reading starts after the mark, so shorten the ID to include this entry.
+    // A reload starts just after the saved position. Drop the ID's last character so that the position sorts before
+    // this entry.
     this.#mark(range, { due, id: id.slice(0, -1) })
   }
 
@@ -217,7 +218,8 @@ export class DueLoader<R extends Run> {
     if (from.due >= target) return true
     this.#positions[range] = { due: target, id: '' }
     const { nextDue } = this.#store
-    // No read is needed. Records flushed below the new position stay in memory.
+    // Skip the read if nothing on disk is due before the target. Records that are flushed later and due before it stay
+    // in memory.
     if (nextDue.of(range) >= target) return true
     nextDue.resetBound(range)
     this.#reading.add(range)
@@ -240,10 +242,10 @@ export class DueLoader<R extends Run> {
     try {
       for (const range of [...this.#reloadMarks.keys()]) {
         if (!shouldContinue()) return
-        // The mark may have been lowered while other ranges were read.
+        // Read the reload position only now, because it may have moved back while other ranges were loading.
         const mark = this.#reloadMarks.get(range) as Position
         const target = endOf(this.#positions[range] as Position)
-        // A record that is evicted during the read sets a new mark.
+        // Clear the reload position before the read, so that a record evicted during the read can set a new one.
         this.#reloadMarks.delete(range)
         let reached = mark
         try {

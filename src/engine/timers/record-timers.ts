@@ -32,11 +32,14 @@ interface RecordTimersHost<R extends Run> {
 const PRECISION_CLASSES: readonly Precision[] = ['high', 'normal', 'low']
 /** Under full load, a timer may be delayed by this fraction of its precision. */
 const SLACK_SHARE = 0.5
-/** Timers are not delayed below this utilization. The delay grows to its maximum at BUSY_FULL. */
+/** Timers are not delayed below this engine utilization. The delay grows to its maximum at FULL_SLACK_UTILIZATION. */
 const BUSY_FROM = 0.5
 const BUSY_FULL = 0.9
 const BUSY_WINDOW_MS = 250
-/** `record.timer` is `handle * WHEELS + wheelIndex`. */
+/**
+ * The multiplier that packs a timer handle and the index of its wheel into one number: `record.timer = handle *
+ * WHEEL_INDEX_RADIX + wheelIndex`.
+ */
 const WHEELS = 4
 
 export class RecordTimers<R extends Run> {

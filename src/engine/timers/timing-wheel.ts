@@ -7,8 +7,8 @@
  * from the wheel's time. Each level therefore precedes the next, and equal times share a slot in insertion order. A
  * bitmap finds the next occupied slot without ticking.
  *
- * Items that are due in the current millisecond or earlier leave the slots. Most go to `#run`, a sorted queue.
- * Out-of-order items go to `#late`, a heap. The order is therefore exact below 1 ms, no item fires early, and many
+ * Items that are due in the current millisecond or earlier leave the slots. Most go to `#readyQueue`, a sorted queue.
+ * Out-of-order items go to `#heap`, a heap. The order is therefore exact below 1 ms, no item fires early, and many
  * items with the same time cost nothing extra.
  *
  * `add` and `cancel` are O(1), or O(log n) for items in the heap. An item takes 20 bytes in typed arrays, plus its
@@ -32,8 +32,8 @@ const IN_RUN = -1
 const IN_LATE = -2
 
 /**
- * A handle is a node and its generation, 26 and 25 bits: below 2^51, so that a caller with several wheels has two bits left to
- * tell them apart (record-timers.ts does). Odd generations are in use, even ones free.
+ * A timer handle packs a list node's index (26 bits) and its reuse counter, or generation (25 bits). That leaves two
+ * bits of a safe integer, in which record-timers.ts stores the wheel. A node is in use if its generation is odd.
  */
 const NODES_MAX = 2 ** 26
 const GENERATIONS_MAX = 2 ** 25

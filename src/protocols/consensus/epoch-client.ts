@@ -1,7 +1,7 @@
 /**
- * Gives every member access to the range epochs. A member sends its request to the Raft leader, which responds after
- * the commit. Unanswered requests are retried, at another member if necessary. Steps are idempotent, so duplicates are
- * harmless.
+ * Lets any member acquire, check and commit under a range's epoch, which is the exclusive right to change the range's
+ * strict tasks. A member sends its request to the Raft leader, which responds after the commit. Unanswered requests are
+ * retried, at another member if necessary. The operations (steps) are idempotent, so duplicates are harmless.
  */
 
 import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
@@ -40,6 +40,7 @@ interface EpochServiceParts {
   readonly store: Pick<Store, 'getMany' | 'cursor' | 'write'>
   readonly self: string
   readonly stores: () => readonly GroupMember[]
+  /** Returns the number of replicas per range. */
   readonly copies: () => number
   readonly firstVoters: () => readonly string[]
   readonly send: (store: string, bytes: Uint8Array) => void

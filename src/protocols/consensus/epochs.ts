@@ -74,7 +74,10 @@ export const EPOCH_RESULTS = perRangeLayout(
     ok: lenientBool,
     /** The range's current epoch. */
     epoch: varuint,
-    /** After a successful `acquire`, the commit marks to which the new holder must catch up. */
+    /**
+     * After a successful `acquire`, the last committed change number of each writer. The new owner must have these
+     * changes before it starts.
+     */
     marks,
   }),
 )
@@ -142,7 +145,7 @@ export class Epochs {
     )
   }
 
-  /** Throws CorruptBytes. */
+  /** Restores the epochs from a Raft snapshot. Throws CorruptBytes. */
   static decode(bytes: Uint8Array): Epochs {
     const epochs = new Epochs()
     for (const { range, epoch, holder, marks } of decode(STATE, bytes))

@@ -56,7 +56,7 @@ export class GroupDisk {
   readonly #store: Pick<Store, 'getMany' | 'cursor' | 'write'>
   readonly #self: string
   #generation = FIRST_GENERATION
-  /** The stored entries have indexes in (#base, #last]. */
+  /** The log entries on disk start after `#snapshotIndex` and end at `#lastIndex`. */
   #base = 0
   #last = 0
 

@@ -1,10 +1,13 @@
 /**
- * Strict ranges: acquires the epochs (epochs.ts) of the ranges that this node owns, and asks Raft to commit proposals under them.
+ * Acquires the epochs of the ranges that this node owns, and asks Raft to commit changes under them. An epoch is a
+ * numbered, exclusive right to change a range's strict (at-most-once and exactly-once) tasks. See epochs.ts.
  *
- * A node may change the strict tasks of a range while it owns the range, holds its epoch, and has applied everything that earlier epochs
- * committed. That period is a tenure. Outside of a tenure strict tasks wait, and calls about them are rejected so that they are retried.
+ * A node may change those tasks while it owns the range, holds its epoch, and has applied everything that earlier
+ * epochs committed. That period is called a tenure. Outside a tenure, strict tasks wait, and calls about them are
+ * rejected so that they are retried.
  *
- * Invariant: an epoch has at most one tenure. A node that ends a tenure acquires a new epoch, which decides the fate of its open proposals.
+ * Invariant: an epoch has at most one tenure. A node that ends a tenure acquires a new epoch, which determines whether
+ * its open proposals were committed.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -14,7 +17,10 @@ import type { EpochService } from './epoch-client.ts'
 import type { EpochResult, EpochStep, Marks } from './epochs.ts'
 
 export interface Tenures {
-  /** Starts a tenure if everything up to the marks is applied. Otherwise returns false, and is called again after each turn. */
+  /**
+   * Starts serving the range's strict tasks if this node has applied all committed changes, which `marks` identifies.
+   * Otherwise returns false, and is called again after each turn.
+   */
   begin(range: number, epoch: number, marks: Marks): boolean
   end(range: number): void
   /** A proposal has waited too long for its commit, so no new work should start. */
@@ -23,7 +29,7 @@ export interface Tenures {
 
 interface StrictRangesParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
-  /** The start id of this node, which holds its epochs. */
+  /** The ID of this process, under which Raft records it as the holder of an epoch. */
   readonly holder: string
   readonly service: Pick<EpochService, 'ask' | 'group'>
   readonly tenures: Tenures
@@ -40,12 +46,16 @@ interface StrictRangesParts {
 }
 
 interface StrictRange {
-  /** `lacking`: the epoch is acquired, but a committed change is not applied here yet. */
+  /**
+   * The progress of acquiring the range's epoch. `lacking` means that Raft has granted it, but this node has not yet
+   * applied all committed changes.
+   */
   state: 'none' | 'asked' | 'lacking' | 'held'
   /** The latest epoch that this node knows of. */
   epoch: number
-  /** The `acquire` step whose answer counts. */
+  /** The latest request for the range's epoch. Responses to earlier requests are ignored. */
   asked: EpochStep | undefined
+  /** The committed changes that this node must apply before it serves the range. */
   needs: Marks
   /** This node has held `epoch`, and has owned the range since. */
   wasHolder: boolean
@@ -88,7 +98,7 @@ export class StrictRanges {
   readonly #catchingUp = new Set<number>()
   #commits: CommitRequest[] = []
   #inFlight = 0
-  /** In the order of their deadlines. */
+  /** The pending checks that this node still holds a range's epoch, ordered by deadline. */
   readonly #checks = new Set<EpochCheck>()
   #isChecking = false
   readonly #earliestTimer: EarliestTimer
@@ -118,7 +128,10 @@ export class StrictRanges {
     return this.#inFlight > 0 && this.#parts.missed().length === 0
   }
 
-  /** Some node has held this epoch. If it is later than this node's own, the tenure is over. */
+  /**
+   * Records an epoch number that was seen for the range. If it is higher than this node's own, another node has taken
+   * over, and this node stops serving the range's strict tasks.
+   */
   noticeEpoch(range: number, epoch: number): void {
     const known = this.#ranges.get(range)
     if (known?.state === 'held' && epoch > known.epoch) this.#onEpochLost(range, epoch)
@@ -158,25 +171,31 @@ export class StrictRanges {
     known.wasHolder = false
   }
 
-  /** Ends the tenure, and acquires the next epoch. */
+  /** Stops serving the range's strict tasks under the current epoch, and requests a new epoch from Raft. */
   renew(range: number): void {
     this.#endTenure(range)
     this.#requestEpoch(range)
   }
 
-  /** Without a majority of the voters nothing can commit, and another node may hold the epochs by now. */
+  /**
+   * Gives up all held epochs if a majority of the Raft voters is now unreachable. Nothing can commit then, and another
+   * node may already have taken over.
+   */
   viewChanged(): void {
     if (this.#ranges.size === 0 || this.#parts.missed().length === 0) return
     for (const [range, { state }] of this.#ranges) if (state === 'held') this.renew(range)
   }
 
-  /** The node is closing: it ends all tenures and starts no new one. */
+  /** Permanently stops serving strict tasks in all ranges, because the node is shutting down. */
   resign(): void {
     this.#hasResigned = true
     for (const range of this.#ranges.keys()) this.released(range)
   }
 
-  /** Asks Raft to raise the marks. If the epoch is lost, the tenure ends and `committed` is not called. */
+  /**
+   * Asks Raft to commit a range's changes up to the sequence numbers in `request.marks`. If another node has taken over
+   * the range, `committed` is never called.
+   */
   commit(request: CommitRequest): void {
     this.#commits.push(request)
     this.#parts.requestTurnEnd()
@@ -247,7 +266,10 @@ export class StrictRanges {
     }
   }
 
-  /** A node that sees no majority of the voters sends nothing. Its request would arrive after the partition, based on an outdated view. */
+  /**
+   * Asks Raft for the epochs that this node needs. Nothing is sent while a majority of the voters is unreachable,
+   * because the request would arrive only after the partition, when it is outdated.
+   */
   #acquire(): void {
     if (this.#wanted.size === 0) return
     if (this.waitsForVoters) return this.#parts.askForVoters()
@@ -289,7 +311,7 @@ export class StrictRanges {
     if (this.#inFlight >= IN_FLIGHT_MAX || this.#commits.length === 0) return
     const requests = this.#commits.filter(({ range, epoch }) => this.#holds(range, epoch))
     this.#commits = []
-    // Marks are cumulative, so the last request of a range includes the earlier ones.
+    // Send only each range's last request. Committing up to a sequence number also commits all earlier changes.
     const latest = [...new Map(requests.map(request => [request.range, request])).values()]
     if (latest.length === 0) return
     this.#inFlight++
@@ -307,7 +329,10 @@ export class StrictRanges {
     })
   }
 
-  /** Only one query is in flight, because queries would pile up during a partition. */
+  /**
+   * Asks Raft to confirm that this node still holds its epochs. Only one query is in flight at a time, because queries
+   * would otherwise pile up during a partition.
+   */
   #sendChecks(): void {
     if (this.#isChecking || this.#checks.size === 0) return
     const checks = [...this.#checks]

@@ -28,7 +28,7 @@ export interface Ballot {
 }
 
 export interface BootstrapDecision {
-  /** 32 hex digits. */
+  /** The random ID of the new mesh, as 32 hex digits. */
   readonly meshId: string
   readonly expect: number
   readonly ranges: number
@@ -38,7 +38,10 @@ export interface BootstrapDecision {
   readonly founders: readonly MemberRecord[]
 }
 
-/** Sets `isKeptOnce` if the stores support failover and `replicas` is 1. */
+/**
+ * Marks the new mesh as unreplicated (`isKeptOnce`) if `replicas` is 1 and another node can take over a failed node's
+ * store.
+ */
 export function markUnreplicatedIf(
   isAdoptable: boolean | undefined,
   value: BootstrapDecision,
@@ -54,7 +57,7 @@ export interface Accepted {
 /** The Paxos acceptor's persistent state. */
 export interface BootstrapState {
   readonly expect: number
-  /** The known fresh members, including this one. */
+  /** The known members that belong to no mesh yet, including this one. */
   readonly seen: readonly StoreId[]
   readonly promised: Ballot | undefined
   readonly accepted: Accepted | undefined
@@ -92,9 +95,10 @@ export type BootstrapEffect =
 
 interface Proposal {
   readonly ballot: Ballot
+  /** The value to propose unless a member has already accepted another. */
   readonly ours: BootstrapDecision
   readonly promises: Map<StoreId, Accepted | undefined>
-  /** Set once a majority has promised. */
+  /** The value proposed in Paxos phase 2. It is set once a majority has promised. */
   value: BootstrapDecision | undefined
   readonly accepts: Set<StoreId>
 }
@@ -136,7 +140,7 @@ export class BootstrapPaxos {
     return this.#seen
   }
 
-  /** True if more than `expect` fresh members are known. */
+  /** True if more members want to form the mesh than `mesh.expect` allows. */
   get hasTooManyParticipants(): boolean {
     return this.#seen.size > this.#expect
   }
@@ -166,7 +170,10 @@ export class BootstrapPaxos {
     return [{ type: 'persist' }, { type: 'broadcast', message }, ...this.#choose(proposal)]
   }
 
-  /** Records the members that the message names (F3), without otherwise acting on it. */
+  /**
+   * Counts the sender and the members that it lists as bootstrap participants (invariant F3), without responding to the
+   * message.
+   */
   recordParticipants(from: StoreId, message: BootstrapMessage): BootstrapEffect[] {
     this.addParticipant(from)
     if ('seen' in message) for (const store of message.seen) this.addParticipant(store)

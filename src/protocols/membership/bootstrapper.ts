@@ -58,7 +58,7 @@ export class Bootstrapper {
   readonly #parts: BootstrapperParts
   readonly #actions: BootstrapperActions
   readonly #paxos: BootstrapPaxos
-  /** Addresses of the fresh members learned from hellos. */
+  /** The addresses of the other members that have no mesh yet, learned from their handshakes. */
   readonly #addresses = new Map<StoreId, readonly string[]>()
   readonly #startedAt: number
   #changedAt: number
@@ -132,7 +132,8 @@ export class Bootstrapper {
 
   receive(from: StoreId, message: BootstrapMessage, now: number): void {
     if (this.#stopped) return
-    // It is safe not to respond yet, because the proposer retries.
+    // Take part in Paxos only after the search for an existing mesh has ended. Ignoring the message until then is safe,
+    // because the proposer retries.
     const takesPart = this.#parts.search.mayBootstrap(now)
     this.#run(takesPart ? this.#paxos.receive(from, message) : this.#paxos.recordParticipants(from, message))
     this.#checkParticipantLimit()
@@ -256,7 +257,7 @@ interface SoloBootstrapperOptions {
 export class SoloBootstrapper {
   readonly #search: Pick<MeshSearch, 'mayBootstrap' | 'seesMesh'>
   readonly #options: SoloBootstrapperOptions
-  /** The time since which `foundsAlone` has been continuously true. */
+  /** The time since which discovery has continuously allowed this member to start a mesh by itself. */
   #since: number | undefined
   #hasSeenMesh = false
 
@@ -301,7 +302,7 @@ export class MeshSearch {
   readonly #parts: MeshSearchParts
   readonly #options: MeshSearchOptions
   readonly #startedAt: number
-  /** Once true, this stays true. Later dials do not reopen the search. */
+  /** True once the search for an existing mesh has ended. Later dials do not reopen it. */
   #isSearchComplete = false
 
   /** Create the search just before dialing the `join` addresses. */

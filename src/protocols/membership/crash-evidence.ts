@@ -37,7 +37,10 @@ export class CrashEvidence {
     this.#evidenceFor(store, boot).resetAt = now
   }
 
-  /** Records a refused dial. Returns true if this node has just become a witness. */
+  /**
+   * Records that the member's host refused a connection. Returns true if this node now has enough evidence to vote that
+   * the member crashed.
+   */
   recordRefusedDial(store: StoreId, boot: number, now: number): boolean {
     const found = this.#evidenceFor(store, boot)
     if (found.boot !== boot) return false
@@ -45,7 +48,10 @@ export class CrashEvidence {
     return this.#tryCastVote(found, now)
   }
 
-  /** Counts another node's vote. True if that makes this node a witness, too. */
+  /**
+   * Records another node's vote that the member crashed. Returns true if this node now casts the same vote, because its
+   * own dial was refused.
+   */
   vote(store: StoreId, boot: number, voter: StoreId, now: number): boolean {
     const found = this.#evidenceFor(store, boot)
     if (found.boot !== boot) return false
@@ -78,7 +84,7 @@ export class CrashEvidence {
     )
   }
 
-  /** Returns true if a refused redial would now make this node a witness. */
+  /** Returns true if the member's connection was recently reset, so that a refused redial would confirm its crash. */
   awaitsRedial(store: StoreId, now: number): boolean {
     const found = this.#evidence.get(store)
     return (

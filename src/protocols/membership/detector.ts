@@ -25,7 +25,8 @@ const CONFIRMATIONS_MAX = 16
 const EXTRA_PROBES = 4
 const EXTRA_PROBED_MAX = 3
 /**
- * During this many final probe intervals of a suspicion, the suspect is probed even if only other members suspect it.
+ * In the last this many probe intervals before a suspicion expires, this node pings the suspect itself, even if only
+ * other members suspect it.
  */
 const LAST_INTERVALS = 2
 /** Rounds of indirect probes required before a member can be marked `away`. */
@@ -64,7 +65,10 @@ interface Probe {
   helpers: number
   nacks: number
   indirect: boolean
-  /** True for an extra probe of a suspect. Its failure has no effect. */
+  /**
+   * True for an additional ping of a member that is already suspected. If it times out, neither the suspicion nor the
+   * local health score changes.
+   */
   readonly isExtra: boolean
 }
 
@@ -403,7 +407,10 @@ export class LocalHealth {
     this.#add(-1)
   }
 
-  /** A probe failed, and `silentHelpers` of the helpers sent neither an answer nor a nack. */
+  /**
+   * Worsens the local health score after a failed probe. `silentHelpers` counts the members that were asked to probe
+   * indirectly and did not respond at all, which suggests a local fault.
+   */
   probeFailed(helpers: number, silentHelpers: number): void {
     this.#add(helpers === 0 ? 1 : silentHelpers)
   }

@@ -42,7 +42,10 @@ export interface GossipContext {
   bootstrapper(): Bootstrapper | undefined
 }
 
-/** After this many settling periods without a matching view, a state exchange no longer waits for a quiet period. */
+/**
+ * Members with different views normally wait for gossip to settle before they exchange full states. After this many
+ * settling periods without agreement, they exchange states anyway.
+ */
 const SETTLE_TIMES_MAX = 5
 
 type MemberMessage = Extract<

@@ -44,7 +44,10 @@ export interface HandshakeContext {
   bootstrapper(): Bootstrapper | undefined
   mesh(): BootstrapDecision | undefined
   isAdmitted(): boolean
-  /** Returns true unless this member was removed or rolled back. */
+  /**
+   * Returns true if this member may join a mesh. It may not after it was removed, or after its data was found to be an
+   * outdated copy.
+   */
   mayEnter(): boolean
   viewId(): string
   send(node: string, message: OutgoingMessage): void
@@ -73,7 +76,10 @@ export class Handshake {
     this.#welcome = new WelcomeAssembler(context.options.limits.membersMax)
   }
 
-  /** Set `want` to request a reply even after the handshake is complete, in case the peer's state has changed. */
+  /**
+   * Sends the handshake message that identifies this member. Set `want` to request a reply even after the handshake is
+   * complete, in case the peer's state has changed.
+   */
   sendHello(peer: ConnectedPeer, now: number, want = false): void {
     const { self, options, timings } = this.#context
     const bootstrapper = this.#context.bootstrapper()

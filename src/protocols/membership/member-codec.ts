@@ -49,7 +49,7 @@ export const GOSSIP_UPDATE = union('kind', {
   /** A state change. The receiver ignores it unless it has the member's record for that boot. */
   state: { store, boot: counter, incarnation: counter, state },
   suspect: { store, boot: counter, incarnation: counter, voter: store },
-  /** The voter saw a reset and a refused redial. */
+  /** A report that the member has crashed. `voter` saw its connection reset and a new connection refused. */
   crash: { store, boot: counter, voter: store },
   removed: { store },
 })

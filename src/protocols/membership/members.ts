@@ -118,8 +118,8 @@ export class Members {
       if (removed) this.roster.remove(store)
       if (memory !== undefined) this.#startHistories.set(store, memory)
       if (record === undefined || removed) continue
-      // Mark this node's previous member as `away`. Peers may not know its last boot, and would mistake a live record
-      // for a restart.
+      // If this node previously ran under another member ID, mark that member as unreachable (`away`). Peers may not
+      // know its last boot, and would mistake a live record for a restart.
       const isFormer = record.node === this.#own.node && store !== this.#own.store
       const loaded: MemberRecord = isFormer && record.state === 'live' ? { ...record, state: 'away' } : record
       this.roster.merge(loaded)
@@ -356,7 +356,7 @@ export class Members {
     const news = encodeGossipUpdate({ kind: 'crash', store, boot, voter })
     this.#actions.sendUrgent(news)
     this.#updates.put(crashKey(store, voter), news)
-    // This crash removes a potential witness, so earlier crashes may now have enough votes.
+    // Recount the votes for all observed crashes. A crashed member cannot vote, so fewer votes may now be enough.
     for (const seen of this.crash.witnessedCrashes(now)) {
       const each = this.roster.get(seen)
       if (each?.state === 'live') this.#countWitnesses(each, now)

@@ -236,7 +236,10 @@ export class Membership {
     if (peer !== undefined) this.#gossip.sendState(peer, true, this.#now())
   }
 
-  /** Sends a connected node the reason for its rejection. Every release reports this code to its operator. */
+  /**
+   * Sends a connected node the reason why it is rejected. The message uses the code NOT_ADMITTED, because all released
+   * versions show that code to their operator.
+   */
   reject(node: string, reason: string): void {
     const record = this.#peers.get(node)?.hello?.record
     if (record !== undefined) this.#handshake?.reject(node, record, 'NOT_ADMITTED', reason)
@@ -381,7 +384,8 @@ export class Membership {
     const { join, ranges, replicas, isAdoptable, foundsAlone } = this.#options
     const [members, timings, context] = [this.#loadedMembers(), this.#timings, this.#context()]
     const search = new MeshSearch(context, { join, timings }, now)
-    // A persisted promise still applies if the node restarts without `expect`.
+    // If the node restarts without `mesh.expect`, use the saved value, because its earlier Paxos promise is still
+    // binding.
     const expect = this.#options.expect ?? state?.expect
     if (expect === undefined && join.length === 0) return this.#bootstrapSolo()
     if (foundsAlone !== undefined) {

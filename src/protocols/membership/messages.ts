@@ -165,7 +165,7 @@ export function encodeMessage(
   return encode(SENT, { from: { meshId: meshId ?? NO_MESH, startId }, ...message })
 }
 
-/** Throws CorruptBytes. */
+/** Decodes a membership frame into its sender's IDs and its message. Throws CorruptBytes. */
 export function decodeMessage(frame: Uint8Array): Envelope {
   if (frame.length > FRAME_BYTES_MAX) throw new CorruptBytes(`a frame of ${frame.length} bytes`)
   const { from, ...message } = decode(RECEIVED, frame)

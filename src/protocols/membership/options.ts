@@ -17,8 +17,8 @@ interface MembershipLimits {
    */
   readonly membersMax: number
   /**
-   * Maximum removal markers. Beyond this, the oldest is dropped, and its member could return after a long partition.
-   * Default: 10,000.
+   * The maximum number of tombstones for removed members. Beyond it, the oldest is dropped, and its member could
+   * reappear after a long partition. Default: 10,000.
    */
   readonly marksMax: number
   /**
@@ -132,7 +132,7 @@ export interface MembershipSelf {
   readonly node: string
   readonly store: StoreId
   readonly boot: number
-  /** 16 hex digits. */
+  /** The random ID of this process start, as 16 hex digits. */
   readonly startId: string
   /** The highest journal sequence that is synced. */
   readonly journalSeq: () => number

@@ -26,8 +26,8 @@ export interface OwnStart {
 }
 
 /**
- * The value of a `vr` key. A member known only from gossip has no `memory` of starts, and one that only asked to join
- * has no `record`.
+ * The persisted state of one member. `memory` holds its last known startup, and is missing if the member is known only
+ * from gossip. `record` is missing if the member only asked to join.
  */
 export interface StoredMember {
   readonly record: MemberRecord | undefined

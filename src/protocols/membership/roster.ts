@@ -21,7 +21,10 @@ import {
 interface RosterLimits {
   /** Maximum number of members. Records of further members are rejected. */
   readonly membersMax: number
-  /** Maximum removal markers. Beyond this, the oldest is dropped, and a stale roster could restore its member. */
+  /**
+   * The maximum number of tombstones for removed members. Beyond it, the oldest is dropped, and a peer with a stale
+   * member list could bring that member back.
+   */
   readonly marksMax: number
 }
 

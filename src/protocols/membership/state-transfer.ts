@@ -8,12 +8,13 @@ import type { MemberRecord, StoreId } from './view.ts'
 
 interface StateChunk {
   readonly records: readonly MemberRecord[]
+  /** The IDs of permanently removed members. */
   readonly marks: readonly StoreId[]
 }
 
 /**
- * Returns at least one chunk. Each has at most `bytesMax` bytes, excluding the frame header, unless a record alone
- * exceeds that.
+ * Splits the member records and removal markers into one or more chunks. Each chunk has at most `bytesMax` bytes,
+ * excluding the frame header, unless a single record exceeds that.
  */
 export function stateChunks(
   records: Iterable<MemberRecord>,

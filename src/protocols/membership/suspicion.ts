@@ -82,7 +82,10 @@ export class Suspicion {
     this.#helpers.add(helper)
   }
 
-  /** Returns true if `store` is a promising helper, because it is not an accuser and has not been asked yet. */
+  /**
+   * Returns true if the member is worth asking to ping the suspect, because it does not suspect it too and has not been
+   * asked yet.
+   */
   mayHelp(store: StoreId): boolean {
     return !this.#confirmations.has(store) && !this.#helpers.has(store)
   }

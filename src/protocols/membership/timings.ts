@@ -85,7 +85,10 @@ const LAN: Timings = {
   foundingSettleMs: 500,
 }
 
-/** `lan` has the published values; `local` is one machine or rack; `wan` crosses regions. */
+/**
+ * The timings for each network profile. `lan` uses the values from the SWIM and Lifeguard papers, `local` suits one
+ * machine or rack, and `wan` suits several regions.
+ */
 export const TIMINGS: Readonly<Record<TimingProfile, Timings>> = {
   local: { ...LAN, ackMs: 200, suspicionMultiplier: 3, gossipMs: 100 },
   lan: LAN,

@@ -21,7 +21,10 @@ export type AckLevel = 'any' | 'up' | 'majority' | 'all'
 /** Called with the number of replicas that have the change. */
 export type Acknowledged = (copies: number) => void
 
-/** Returns the default acknowledgement level. A mesh of two uses `up`, so it keeps working when one member is down. */
+/**
+ * Returns the default acknowledgement level, normally `majority`. A mesh of two waits for all live replicas (`up`)
+ * instead, so that it keeps working when one member is down.
+ */
 export function defaultAckLevel(rosterSize: number): AckLevel {
   return rosterSize === 2 ? 'up' : 'majority'
 }
@@ -29,7 +32,7 @@ export function defaultAckLevel(rosterSize: number): AckLevel {
 export interface AckView {
   readonly list: readonly string[]
   readonly quorum: number
-  /** Members of former replica sets that are not retired. */
+  /** Members that replicated the range earlier and may still have changes that the current replicas lack. */
   readonly former: ReadonlySet<string>
   isLive(store: string): boolean
   /** Returns the version vector that a member has synced. */
@@ -58,7 +61,7 @@ export class Acknowledgements {
     return this.#length
   }
 
-  /** Returns a function that stops waiting; `done` is not called after it. */
+  /** Calls `done` once enough replicas have the change. Returns a function that cancels the wait. */
   wait(dot: Dot, copies: AckLevel, done: Acknowledged): () => void {
     const { actor, n } = dot
     const key = `${copies} ${actor}`
@@ -144,8 +147,9 @@ export function ackViewOf(replica: Replica): AckView {
 }
 
 /**
- * Returns true if the change is on W disks and at the current owner, or if too few replicas are live for a quorum. An
- * owner without the change would repeat a run that finished here.
+ * Returns true if this node need not wait any longer for the change to replicate. Either a write quorum and the current
+ * owner have it, or too few replicas are live to form a quorum. The owner matters because it would otherwise repeat a
+ * run that finished here.
  */
 export function isChangeReplicated(replica: Replica, acks: Acknowledgements, { actor, n }: Dot): boolean {
   if (n === 0) return true

@@ -25,7 +25,7 @@ export class CatchUp {
 
   #isBehind({ parts, range, list, ready, others, peers, synced }: RangeReplica): boolean {
     const view = parts.view()
-    // The only replica of each range is in a shared database, where it misses nothing.
+    // An unreplicated range cannot be behind, because its only copy is in a shared database.
     if (view.isKeptOnce === true) return false
     // A node that the mesh still considers gone has not been assigned its ranges yet.
     if (!view.isLive(parts.self)) return true

@@ -20,7 +20,10 @@ export interface ChangeBatch extends Dot {
   readonly isSentWithNext?: boolean
 }
 
-/** Enough for a definition with the steps of the largest run (model/task/steps/entries.ts). Released versions take 1 MiB. */
+/**
+ * The maximum size of one encoded change. It fits a task definition plus the workflow steps of the largest run
+ * (model/task/steps/entries.ts). Released versions accept only 1 MiB.
+ */
 export const CHANGE_BYTES_MAX = 48 * 1024 * 1024
 /** Size at which a new local batch is started. Batches are sent, confirmed and dropped as a whole. */
 const LOCAL_BATCH_BYTES_MAX = 48 * 1024

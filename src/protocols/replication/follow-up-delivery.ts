@@ -69,7 +69,10 @@ export class FollowUpDelivery {
     return this.#hasAny ? this.#sentAt + this.#retryMs : Number.POSITIVE_INFINITY
   }
 
-  /** Sends only the follow-ups with these ids until the returned function is called (engine/requests/backup-cut.ts). */
+  /**
+   * Pauses the delivery of follow-up tasks, except those with the given IDs, until the returned function is called.
+   * Backups use this to take a consistent snapshot.
+   */
   hold(except: ReadonlySet<string>): () => void {
     const held = new Map<string, FollowUp>()
     this.#hold = { except, held }

@@ -14,8 +14,12 @@
 export interface FormerReplicaSet {
   readonly members: readonly string[]
   readonly quorum: number
+  /** When another replica set last replaced this one, in epoch ms. */
   readonly formerAt: number
-  /** The latest `formerAt` for which the set was retired, or -Infinity if it was never retired. */
+  /**
+   * The value that `formerAt` had when the set was last retired, or -Infinity if it never was. A set is retired once
+   * the owner has all of its members' changes.
+   */
   readonly retiredAt: number
 }
 
@@ -30,7 +34,7 @@ export class FormerReplicaSets {
     this.all = all
   }
 
-  /** The unretired sets, which a new owner must still query. */
+  /** The former replica sets that may still hold missing changes, so a new owner must query them. */
   get open(): readonly FormerReplicaSet[] {
     return this.all.length === 0 ? this.all : this.all.filter(isOpen)
   }
@@ -122,7 +126,8 @@ function isOpen(list: FormerReplicaSet): boolean {
 function joinOf(a: FormerReplicaSet, b: FormerReplicaSet): FormerReplicaSet {
   const formerAt = Math.max(a.formerAt, b.formerAt)
   const retiredAt = Math.max(a.retiredAt, b.retiredAt)
-  // The lower W is the safe choice, because it requires responses from more members.
+  // Keep the smaller write quorum. That is the safe choice, because a new owner must then query more members to overlap
+  // it.
   const quorum = Math.min(a.quorum, b.quorum)
   if (formerAt === a.formerAt && retiredAt === a.retiredAt && quorum === a.quorum) return a
   return { members: a.members, quorum, formerAt, retiredAt }

@@ -134,8 +134,9 @@ const layoutOf = perActorTable((vector, names) =>
     /** Confirms that the follow-up was created, now or earlier. */
     relayed: { range, source: range, id: ascii },
     /**
-     * Announces that every replica has synced `vector` without holes. `upTo` is the sender's vector, which includes
-     * everything that the replicas had when they confirmed. Sent only while no former replica set is open.
+     * Announces that every replica has synced all changes in `vector`, so the records that they finished can be
+     * dropped. The receiver must first reach `upTo`, the sender's own vector, which includes everything that the
+     * replicas had when they confirmed. Not sent while former replicas may still hold changes.
      */
     stable: { range, viewId, vector, upTo: vector },
     /** The count and a checksum of the ranges that the sender considers in sync with the receiver (sync-summary.ts). */

@@ -30,8 +30,8 @@ export interface ReplicationOptions {
    */
   readonly unsureWhenNewMs: number
   /**
-   * Minimum time from process start until an unconfirmed takeover, unless another owner has been seen. The other
-   * members may be starting too.
+   * How long after startup a node waits before it takes over a range without a quorum of responses, because the other
+   * members may be starting too. This wait does not apply once another owner has been seen.
    */
   readonly unsureAfterStartMs: number
   /** Retry interval for unanswered queries. A shorter interval recovers faster from loss but sends more messages. */
@@ -56,8 +56,8 @@ export interface ReplicationOptions {
    */
   readonly doubtMs: number
   /**
-   * Interval between the owner's `stable` messages. A longer interval saves messages but keeps finished records in
-   * memory longer.
+   * The interval at which the owner announces which changes all replicas have. A longer interval saves messages but
+   * keeps finished records in memory longer.
    */
   readonly stableMs: number
   /** Maximum bytes of changes per `append` message. */
@@ -71,7 +71,7 @@ export interface ReplicationOptions {
   readonly asleepMs: number
   /** How long a handover waits for the next owner's confirmation. */
   readonly sealMs: number
-  /** How long a member must be `gone` before former replica sets are retired without its response. */
+  /** How long a former replica must be `gone` before a range's owner stops waiting for the changes that it may have. */
   readonly goneRetireMs: number
 }
 

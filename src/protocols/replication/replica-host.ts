@@ -41,8 +41,8 @@ export interface RecordHead {
   readonly id: string
   readonly dots: readonly Dot[]
   /**
-   * The change that defined the task, if known. A member that has this change but not the record has seen the task end,
-   * regardless of later runs elsewhere.
+   * The ID of the change that defined the task, if known. If a member has applied this change but has no record, the
+   * task has finished there, regardless of later runs elsewhere.
    */
   readonly definedBy: Dot | undefined
   /**

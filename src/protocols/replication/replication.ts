@@ -22,7 +22,10 @@ import { TickSchedule } from './tick-schedule.ts'
 interface ReplicationStart {
   readonly self: string
   readonly ranges: number
-  /** Random start of the exchange numbers, so responses meant for an earlier process are ignored. */
+  /**
+   * The random first value for numbering queries and copies, so that responses meant for an earlier process are
+   * ignored.
+   */
   readonly firstNumber: number
   /** The persisted range states. A range with records but no state was being deleted or copied. */
   readonly states: ReadonlyMap<number, RangeState>

@@ -154,7 +154,8 @@ const stateOf = perActorTable(vector =>
     vector,
     lists,
     /**
-     * The replica set and its W at the time of writing. It becomes a former set if the view differs after a restart.
+     * The range's replicas and write quorum when the state was saved. If they differ after a restart, these members are
+     * recorded as a former replica set.
      */
     list: stores,
     quorum,
@@ -168,7 +169,7 @@ export function encodeState(state: RangeState, names: ActorNames): Uint8Array {
   return encode(stateOf(names), state)
 }
 
-/** Throws CorruptBytes. */
+/** Decodes a range's stored replication state. Throws CorruptBytes. */
 export function decodeState(bytes: Uint8Array, names: ActorNames): RangeState {
   return decode(stateOf(names), bytes)
 }

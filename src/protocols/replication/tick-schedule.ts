@@ -10,7 +10,7 @@ export class TickSchedule<T> {
   readonly #awake = new Set<T>()
   readonly #later = new Map<number, Set<T>>()
   #lastSlot = Number.NaN
-  /** The earliest slot in `#later`. */
+  /** The earliest time slot that has a scheduled item. */
   #first = Number.POSITIVE_INFINITY
 
   /** Includes the item in the next tick. Returns false if it was already included. */

@@ -32,7 +32,7 @@ export class VersionVector {
     this.life = life
   }
 
-  /** The dots may come in any order. */
+  /** Builds a vector from each actor's highest change (its dot), given in any order. */
   static from(
     dots: Iterable<Dot>,
     holes: readonly Dot[] = [],
@@ -48,7 +48,7 @@ export class VersionVector {
     return this.actors.length === 0
   }
 
-  /** The number of changes, holes included. */
+  /** The total number of changes up to each actor's highest sequence number, including missing ones. */
   get total(): number {
     let total = 0
     for (const n of this.ns) total += n
@@ -61,7 +61,7 @@ export class VersionVector {
     return i < 0 ? 0 : (this.ns[i] as number)
   }
 
-  /** Returns the actor's highest sequence number before its first hole. */
+  /** Returns the sequence number up to which all of the actor's changes are applied, without gaps. */
   contiguousOf(actor: number): number {
     let n = this.of(actor)
     for (const hole of this.holes) if (hole.actor === actor && hole.n <= n) n = hole.n - 1
@@ -105,7 +105,7 @@ export class VersionVector {
     return new VersionVector(this.actors, ns, this.holes, this.life)
   }
 
-  /** Returns a vector with the actor's next change added as a hole. */
+  /** Returns a vector that advances past the actor's next change, but records it as missing (a hole). */
   withHole(actor: number, n: number): VersionVector {
     const { actors, ns, holes, life } = this.advance(actor, n)
     return new VersionVector(actors, ns, [...holes, { actor, n }], life)
@@ -192,9 +192,9 @@ export class VersionVector {
   }
 
   /**
-   * Iterates over each actor's last dot before its first hole. A change after a hole is never listed as a dependency,
-   * because a replica with the same hole could not satisfy it. A replica that lacks the change receives a range copy
-   * instead.
+   * Yields each actor's last change before its first missing one, for use as causal dependencies. A change after a gap
+   * is left out, because a replica with the same gap could never satisfy that dependency. A replica that lacks such a
+   * change receives a range copy instead.
    */
   *contiguousDots(): Generator<Dot> {
     for (const actor of this.actors) {

@@ -34,6 +34,7 @@ export interface OpenNotes {
   readonly attempts: AttemptNote[]
   readonly lines: RunLine[]
   chars: number
+  /** The number of log lines dropped because of the size limit. */
   cut: number
 }
 
@@ -47,7 +48,7 @@ export function encodeNotes(notes: RunNotes): Uint8Array {
   return toChecksummedJson(notes)
 }
 
-/** Throws CorruptBytes. */
+/** Decodes and validates the stored attempts and log lines of a run. Throws CorruptBytes. */
 export function decodeNotes(bytes: Uint8Array): RunNotes {
   if (bytes.length > NOTES_BYTES_MAX) throw new CorruptBytes(`notes of ${bytes.length} bytes`)
   let value: Partial<RunNotes> | null

@@ -3,8 +3,8 @@
  * run includes the task's details, so the task can be shown after its record is deleted.
  *
  * Layout: u8 format, u32 crc32 of what follows, ascii task id, ascii handler, f64 life, u8 flags, varuint 1, the run,
- * [TASK: varuint occurrences, f64 last instant, varuint count of earlier runs, f64 instants, lenBytes definition]. The
- * TASK part was added without a format change, because older versions stop reading after the run.
+ * [HAS_TASK_FLAG: varuint occurrences, f64 last instant, varuint count of earlier runs, f64 instants, lenBytes definition]. The
+ * HAS_TASK_FLAG part was added without a format change, because older versions stop reading after the run.
  */
 
 import { ByteReader, type ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
@@ -17,6 +17,7 @@ export interface EndedRun {
   readonly taskId: string
   readonly name: string
   readonly range: number
+  /** The task's generation, which distinguishes tasks that reuse an ID. */
   readonly life: number
   readonly firstLife: boolean
   readonly recurring: boolean
@@ -88,7 +89,7 @@ export function writeEndedRun(out: ByteWriter, ended: EndedRun, hasPayload: bool
   out.patchU32(1, crc32(out.view(5)))
 }
 
-/** Throws CorruptBytes. */
+/** Decodes a stored finished run and verifies its checksum. Throws CorruptBytes. */
 export function decodeEnded(bytes: Uint8Array, range: number): EndedRun {
   const reader = new ByteReader(bytes)
   const format = reader.u8()

@@ -91,7 +91,7 @@ export function encodeHistoryRun({ ended, start }: Pick<HistoryRun, 'ended' | 's
 
 const [inner, outer] = [new ByteWriter(), new ByteWriter()]
 
-/** Throws CorruptBytes. */
+/** Decodes the stored value of a run history entry. Throws CorruptBytes. */
 export function decodeHistoryRun(bytes: Uint8Array, range: number): Pick<HistoryRun, 'ended' | 'start'> {
   const reader = new ByteReader(bytes)
   const format = reader.u8()
@@ -126,6 +126,7 @@ export function historyPositionOf({ range, taskId, run }: EndedRun): HistoryPosi
 /** A history entry that has not been flushed to the index yet. */
 export interface UnflushedRun {
   readonly kind: number
+  /** The run's encoded sort position in the history. */
   readonly place: Uint8Array
   readonly value: Uint8Array
   readonly runsMax: number | undefined
@@ -144,7 +145,7 @@ export function encodePosition({ endedAt, range, instant, id }: HistoryPosition)
   return key
 }
 
-/** Throws CorruptBytes. */
+/** Decodes a run's sort position from the bytes that `encodePosition` produced. Throws CorruptBytes. */
 export function decodePosition(bytes: Uint8Array, at = 0): HistoryPosition {
   if (bytes.length < at + 19) throw new CorruptBytes('truncated run history cursor')
   const endedAt = 0 - getF64(bytes, at)
@@ -263,7 +264,7 @@ export function countsBetween(from: number, to: number): { gte: Uint8Array; lt: 
   return { gte: countsKey(from, 0).subarray(0, 10), lt: countsKey(to, 0).subarray(0, 10) }
 }
 
-/** Throws CorruptBytes. */
+/** Extracts the hour and the range from the key of an hourly run count. Throws CorruptBytes. */
 export function decodeCountsKey(key: Uint8Array): { hour: number; range: number } {
   return { hour: getF64(key, 2), range: ((key[10] as number) << 8) | (key[11] as number) }
 }

@@ -40,6 +40,7 @@ export interface HistoryScan {
   /** The encoded position at which the previous page ended. */
   readonly after: Uint8Array | undefined
   readonly limit: number
+  /** An additional filter. Returns true to include the run. */
   readonly fits: (run: HistoryRun) => boolean
 }
 

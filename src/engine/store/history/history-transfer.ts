@@ -137,7 +137,10 @@ export class HistoryTransfer {
     return page
   }
 
-  /** Returns a page without recording progress. Backups use this, because a departing member does not wait for them. */
+  /**
+   * Returns a page of run history without counting it as a transfer to a replica. Backups use this method, because a
+   * departing member waits for transfers but must not wait for backups.
+   */
   async page(ranges: ReadonlySet<number>, since: number, after: Uint8Array | undefined): Promise<CopiedPage> {
     const { startNodes, counts } = this.#history
     const page = await this.#reader.page({

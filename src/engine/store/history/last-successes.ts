@@ -186,7 +186,7 @@ function mergeSuccesses(a: Success | undefined, b: Success): Success {
   return { ...last, took: [...last.took, ...before.took].slice(0, DURATIONS_MAX) }
 }
 
-/** Throws CorruptBytes. */
+/** Decodes the stored last success of a task. Throws CorruptBytes. */
 function decodeSuccess(value: Uint8Array): Success {
   return successFrom(JSON.parse(utf8Of(verifyChecksum(value), 0)))
 }

@@ -23,7 +23,7 @@ export const SEEN_KEY = Uint8Array.of(H, 0x73)
 /** The maximum number of snapshots per day. After that, the owners are recorded as unknown. */
 const SNAPSHOTS_PER_DAY_MAX = 200
 const DAY_MS = 86_400_000
-/** The minimum interval between updates of SEEN_KEY while the owners do not change. */
+/** The minimum interval between writes of the last-observed timestamp while the range owners do not change. */
 const SEEN_UPDATE_INTERVAL_MS = 60_000
 /** The number of recent snapshots kept in memory, because they may not have been written yet. */
 const RECENT_MAX = 50
@@ -58,7 +58,10 @@ export class OwnershipHistory {
     this.#renewedAt = now()
   }
 
-  /** `seen` is the value that the previous boot left under SEEN_KEY. */
+  /**
+   * Restores the time at which the previous process stopped observing range ownership. `seen` is that timestamp as
+   * stored.
+   */
   open(seen: Uint8Array | undefined): void {
     if (seen !== undefined)
       this.#unseenFrom = parseChecksummedJson(seen, 'the timestamp of the ownership history', Number)

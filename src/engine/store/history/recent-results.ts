@@ -44,7 +44,10 @@ class EndedTaskEntry {
   readonly instant: number
   readonly endedAt: number
   readonly state: RunState
-  /** Undefined after the flush, or if the details are unknown. Use this entry's `earlier` instead of `task.earlier`. */
+  /**
+   * The details of the finished task, or undefined if they are unknown or already flushed to disk. For the task's
+   * earlier runs, use this entry's `earlier` instead of `task.earlier`.
+   */
   task: EndedTask | undefined
   earlier: number[]
   /** Undefined once the run has been flushed to the index. */
@@ -292,7 +295,7 @@ export class RecentResults {
         else this.#unflushedRuns.set(taskId, rest)
       }
     }
-    // Runs may be added while the batch is written.
+    // Copy the lists, so that runs added while the batch is being written are not mistaken for stored runs.
     this.#unflushedRuns = new Map([...unflushed].map(([taskId, list]) => [taskId, [...list]]))
     return { ops, stored }
   }
@@ -322,7 +325,8 @@ export class RecentResults {
   #addEntry(ended: EndedRun): void {
     const entry = this.#push(ended, false)
     this.#unstored.push(entry)
-    // A busy handler replaces all its entries many times between two flushes.
+    // Remove evicted entries from the list of pending writes. A busy handler can evict all its entries many times
+    // between two flushes.
     if (this.#unstored.length > 4 * (this.#options.completedMax + 1000)) {
       this.#unstored = this.#unstored.filter(each => !each.gone)
     }
@@ -467,7 +471,9 @@ function endedRunOf({ id, range, life, firstLife, definition }: TaskRecord, run:
   return { taskId: id, name: definition.name, range, life, firstLife, recurring: true, run }
 }
 
-/** Undefined if only the index has the run. */
+/**
+ * Builds the finished run from an in-memory entry. Returns undefined if the run was flushed and must be read from disk.
+ */
 function endedOf({
   run,
   task,

@@ -41,7 +41,10 @@ const MINUTE_MS = 60_000
 const SWEEP_MS = 60_000
 const SWEEP_RUNS = 1000
 const HANDLERS_MAX = 10_000
-/** Each tenant gets this fraction of the handler's sampling quota in addition. */
+/**
+ * Successes are sampled up to a quota per handler. Once that quota is used up, each tenant can still store this
+ * fraction of it.
+ */
 const TENANT_SHARE = 1 / 20
 /** Beyond this number of classes, retention times are rounded up, because a query needs one cursor per class. */
 const CLASSES_MAX = 24
@@ -239,7 +242,7 @@ export class Retention {
     try {
       for (let left = bytes; left > 0 && !this.#stopped; ) {
         const page = await cursor.next(SWEEP_RUNS)
-        // The size was estimated too high.
+        // The class has no runs left, so its recorded size was too high. Reset the size.
         if (page.length === 0) return void this.classes.set(kind, 0)
         left -= await this.#delete(kind, page)
       }

@@ -11,10 +11,10 @@ import type { KeyRange, StoreOp } from '../../../ports/store.ts'
 import type { SharedStore } from '../retrying-store.ts'
 import { countsBetween, countsKey, decodeCountsKey, hourOf } from './history-format.ts'
 
-/** This order is part of the storage format. Add new states at the end. */
+/** The final run states that are counted. Their order is part of the storage format, so add new states at the end. */
 export const COUNTED: readonly RunEnd[] = ['completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown']
 
-/** For each handler, the number of runs that ended in each state of COUNTED. */
+/** For each handler, the number of runs that ended in each of the COUNTED_STATES. */
 type HourCounts = Map<string, number[]>
 
 interface HourBucket {

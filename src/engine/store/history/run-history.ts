@@ -161,8 +161,8 @@ export class RunHistoryStore {
   }
 
   /**
-   * Adds a run that appears in no change, and sends it to the other replicas. With `isDurable`, the run is written with
-   * the next batch of notes.
+   * Adds a run that is not recorded in the journal. Other replicas cannot derive such a run, so it is sent to them.
+   * With `isDurable`, the run is written to disk within about a second instead of at the next flush.
    */
   addUnjournaled(record: TaskRecord, run: Run, isDurable = false): void {
     if (!this.add(record, run)) return

@@ -29,7 +29,7 @@ interface Progress {
   next: number
   /** While true, the leader sends one message at a time to find where the logs match. */
   isProbing: boolean
-  /** True while a probe is unanswered. */
+  /** True while the leader awaits the response to a message that tests where the follower's log matches its own. */
   isAsked: boolean
   /** True while the follower is receiving a snapshot. */
   isRestoring: boolean
@@ -141,7 +141,10 @@ export class Followers {
     }
   }
 
-  /** A heartbeat is sent even if there are no new entries, or a probe is unanswered. */
+  /**
+   * Sends a follower the entries that it lacks. Unless `isHeartbeat` is set, nothing is sent if there are no new
+   * entries or if a log-matching message is still unanswered.
+   */
   send(id: string, isHeartbeat: boolean): void {
     const progress = this.#progressOf(id)
     if (progress.isRestoring || (progress.isAsked && !isHeartbeat)) return
@@ -203,7 +206,7 @@ export class Followers {
   #progressOf(id: string): Progress {
     let progress = this.#peers.get(id)
     if (progress === undefined) {
-      // Probe a new follower with the last entry.
+      // A new follower's log position is unknown, so start the search for a match at the last entry.
       const next = Math.max(1, this.#log.last)
       const state = { isProbing: true, isAsked: false, isRestoring: false }
       progress = { match: 0, next, ...state, heardAt: this.#leader.now, round: 0 }

@@ -32,7 +32,7 @@ export class RaftLog {
     return this.#entries.at(-1)?.term ?? this.#base.term
   }
 
-  /** Returns undefined if the entry was compacted or does not exist. */
+  /** Returns the term of the entry at `index`, or undefined if the entry was compacted or does not exist. */
   termAt(index: number): number | undefined {
     if (index === this.#base.index) return this.#base.term
     return this.#entries[index - this.#base.index - 1]?.term

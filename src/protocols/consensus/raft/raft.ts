@@ -77,7 +77,7 @@ export class Raft {
   /** This member's vote for itself while it is unsynced, with the number of the output that writes it. */
   #ownVote: { readonly term: number; number: number } | undefined
 
-  /** Entries up to `applied` are not delivered to the host again. */
+  /** Restores a member from its persisted state. Entries up to `known.applied` are not delivered to the host again. */
   constructor(
     id: string,
     known: {
@@ -428,7 +428,10 @@ export class Raft {
     this.#output.sendAfterSync(from, this.#ack(true, last, round))
   }
 
-  /** A follower that is not fully caught up rejects the idle heartbeat, which wakes the leader. */
+  /**
+   * Handles the leader's announcement that the group is idle. A follower that has caught up goes idle too. Otherwise it
+   * rejects the heartbeat, which wakes the leader.
+   */
   #onIdleHeartbeat(from: string, index: number): void {
     this.#becomeFollower(this.#term, from)
     const hasAll = index === this.log.last && index === this.#commit

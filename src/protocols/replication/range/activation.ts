@@ -18,7 +18,7 @@ import type { Replica } from './replica.ts'
 
 export class Activation {
   readonly #replica: Replica
-  /** When activation began, on the `awakeMs` clock. */
+  /** When this member began to take over the range, on a monotonic clock that excludes process pauses. */
   #since = 0
   #hasSeenOtherOwner = false
   /** True just after a long suspension. Another member may own the range now, even one that is not reachable yet. */
@@ -35,7 +35,8 @@ export class Activation {
   get queryIntervalMs(): number {
     const { role, parts, round, ready } = this.#replica
     const { askMs, resendMs, unsureAfterMs, digestIdleMs } = parts.options
-    // A ready replica that only lacks the former sets can poll slowly, because the member that learns them sends them.
+    // A caught-up replica queries only to learn which members stored the range earlier. It can poll slowly, because the
+    // member that finds out also sends that information unasked.
     if (role === 'replica' && ready) return hasOtherView(round) ? resendMs : digestIdleMs
     if (role !== 'activating' || parts.awakeMs() - this.#since >= unsureAfterMs) return resendMs
     return hasOtherView(round) ? askMs / 4 : askMs
@@ -81,8 +82,8 @@ export class Activation {
   #knowsEnoughSets(round: QuorumRound): boolean {
     const { knowsAllLists, isOnlyReplica, parts, applied } = this.#replica
     const view = parts.view()
-    // An unreplicated range gets a new owner only after this member has synced its release, so there can be no unknown
-    // set.
+    // No responses are needed if all earlier replica sets are known. The sole replica of an unreplicated range always
+    // knows them, because the range moves only after that replica has synced its release.
     if (knowsAllLists || (view.isKeptOnce === true && isOnlyReplica)) return true
     let missingResponses = 0
     for (const store of view.roster()) {
@@ -228,8 +229,8 @@ export class Activation {
     const replica = this.#replica
     const { self, host, options } = replica.parts
     const isGone = (store: string): boolean => this.#isGone(store)
-    // Use `synced` rather than `applied`. The tail that announces the retirement carries the synced vector, and it must
-    // cover the retired set's changes (trace 78).
+    // Retire a former replica set only once its changes are synced here, not merely applied. The message that announces
+    // the retirement carries the synced version vector, which must cover them (trace 78).
     const retired = replica.lists.retire(list => canRetireSet(round, list, self, replica.synced, isGone))
     // Retain retired sets for a while. Otherwise, a member that missed the retirement would reintroduce them.
     const hasRetiredAny = retired !== replica.lists
@@ -238,7 +239,8 @@ export class Activation {
     replica.lists = lists
     replica.save()
     if (!hasRetiredAny) return
-    // Announce the retirement, because an open set keeps other replicas from dropping finished records.
+    // Notify the other replicas of the retirement. They retain finished records for as long as they believe that a
+    // former replica may hold more changes.
     this.#sendFormerSets()
   }
 }

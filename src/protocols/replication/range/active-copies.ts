@@ -29,7 +29,7 @@ export class ActiveCopies {
     return this.#in
   }
 
-  /** True while the whole range is being received. A repair does not count. */
+  /** True while a full copy of the range is being received, as opposed to a repair of only some hash buckets. */
   get isReceivingRange(): boolean {
     return this.#in?.isRepair === false
   }

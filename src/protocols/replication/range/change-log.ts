@@ -26,8 +26,8 @@ export interface ChangeLogOptions {
 }
 
 /**
- * A received batch references its frame and keeps all of it in memory. The few batches that stay longer than this are
- * copied out.
+ * The interval at which long-lived batches are copied into their own buffers. A received batch otherwise keeps its
+ * whole network frame in memory.
  */
 const SWEEP_INTERVAL_MS = 2000
 

@@ -47,7 +47,10 @@ export class DigestExchange {
     return peer !== undefined && peer.receivedState === this.stateNumber() && peer.vectorHash === this.#hash()
   }
 
-  /** Returns the state number from the peer's last digest, or 0 if none has arrived. */
+  /**
+   * Returns the hash of the peer's state (version vector, readiness and ownership) from its last digest, or 0 if none
+   * has arrived.
+   */
   peerStateNumber(store: string): number {
     return this.#replica.peers.get(store)?.stateNumber ?? 0
   }

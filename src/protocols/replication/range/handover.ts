@@ -123,7 +123,7 @@ export class Handover {
    */
   #release(now: number): void {
     const replica = this.#replica
-    // The host released the range when it was sealed.
+    // The engine need not be notified here, because it already stopped serving the range when the handover began.
     this.#seal = undefined
     // If this node stepped down because of clock skew that has since been fixed, it may activate again.
     replica.handedOver = replica.parts.isLeaving()

@@ -67,7 +67,7 @@ export class IncomingMessages implements InboxHandler {
     for (const { n, bytes } of changesOf(batch)) {
       if (n <= has) continue
       const id = tryDecode(() => this.#parts.host.records.idOf(bytes))
-      // An unreadable change becomes a hole when it is applied.
+      // Skip a change that cannot be decoded. It is recorded as missing when the batch is applied.
       if (id !== undefined) ids.add(id)
     }
   }
@@ -125,8 +125,8 @@ export class IncomingMessages implements InboxHandler {
     this.#noteState(from, ready, active, now)
     if (message.kind === 'ask' && number > 0) this.#endTemporaryOwnership(from, now)
     this.#mergeFormerSets(message.lists, now)
-    // Trust the sender's knowledge only under the same view. A different view may imply a replica set that is unknown
-    // here.
+    // If the sender knows all of the range's earlier replica sets, this member now knows them too. That holds only if
+    // both have the same membership view, because another view may imply another set.
     if (message.knowsAllLists && isSameView) this.#replica.knowsAllLists = true
     if (message.kind === 'tell') this.#replica.activation.queryUnlessReleased(from)
     if (message.kind === 'answer')
@@ -172,8 +172,8 @@ export class IncomingMessages implements InboxHandler {
    */
   #waitsForOwner(from: string, differedBefore: boolean, now: number): boolean {
     const { role, ready, lists } = this.#replica
-    // While a former set is open, the owner sends no `stable` messages, so replicas need each other's tails to trim
-    // their logs.
+    // Only a caught-up non-owner waits for the owner. It does not wait while former replicas may hold changes. The
+    // owner announces no progress then, so replicas need each other's state to trim their send logs.
     if (role !== 'replica' || !ready || lists.open.length > 0) return false
     const owner = this.#replica.owner()
     if (owner === undefined || owner === from) return false
@@ -203,7 +203,7 @@ export class IncomingMessages implements InboxHandler {
     if (mayHaveOwned) peer.noteRelease(this.#parts.awakeMs())
   }
 
-  /** Ends temporary ownership when the view's owner sends an activation query. */
+  /** Gives up temporary ownership when the range's regular owner starts to take it over. */
   #endTemporaryOwnership(from: string, now: number): void {
     if (!this.#replica.isTemporaryOwner || from !== this.#replica.ownerByView()) return
     this.#replica.isTemporaryOwner = false
@@ -218,7 +218,8 @@ export class IncomingMessages implements InboxHandler {
   onOwnershipDenied(from: string, viewId: string, now: number): void {
     const { self, host, options } = this.#parts
     const mine = this.#parts.view().id
-    // A `disown` normally comes long after the release, so treat the release as recent only during activation.
+    // Record the denial as a recent release only while this member is taking over. At other times, it usually arrives
+    // long after the sender gave up the range.
     if (this.#replica.role === 'activating') this.#noteRelease(from)
     this.#replica.peer(from).active = false
     if (from !== this.#replica.owner() || this.#replica.role !== 'replica') return

@@ -19,11 +19,14 @@ import type { Dot } from '../../../model/task/versions.ts'
 import { walkPages } from './range-copy.ts'
 import type { Replica } from './replica.ts'
 
-/** An orphan with more missing predecessors than this is not marked as applied. */
+/**
+ * A change that arrived only inside a copied record is marked as applied only if at most this many earlier changes of
+ * its writer are missing.
+ */
 const HOLES_MAX = 256
 /** Maximum changes searched for concurrently. Others are searched for when their callers retry. */
 const WANTED_MAX = 64
-/** Maximum dots of copied records that are remembered until the version vector covers them. */
+/** The maximum number of change IDs from copied records that are remembered until the version vector covers them. */
 const ADOPTED_MAX = 1024
 /** Maximum lost changes that are remembered. Older ones are searched for again. */
 const LOST_MAX = 1024
@@ -57,7 +60,7 @@ export class Orphans {
     if (!this.#wanted.has(key)) this.#wanted.set(key, { actor, n, since: parts.host.clock.monotonic() })
   }
 
-  /** Remembers the dots of a copied record. */
+  /** Remembers the IDs of the changes that a copied record includes, in case the copy never completes. */
   adopted(dots: readonly Dot[]): void {
     for (const dot of dots) {
       const missing = dot.n - this.#replica.applied.of(dot.actor)

@@ -98,8 +98,9 @@ export class OutgoingMessages {
   }
 
   /**
-   * Responds with this member's tail. After a release, the response waits until the final changes, such as run starts,
-   * are synced. The next owner relies on the response's version vector being complete (trace 67).
+   * Responds to a query with this replica's version vector and state. If this member has just given up ownership, the
+   * response waits until its final changes are synced, because the next owner relies on the vector being complete
+   * (trace 67).
    */
   answer(to: string, number: number): void {
     if (this.#releasing?.generation === this.#replica.generation)
@@ -117,8 +118,8 @@ export class OutgoingMessages {
     // An owner must also query former replica sets. Other roles need responses only from the current set.
     const isOwner = isActivating || this.#replica.role === 'owner'
     const stores = isOwner ? this.#replica.activation.membersToQuery(round) : new Set(this.#replica.list)
-    // An owner needs only one response per member. Other roles keep querying, because an earlier response may predate
-    // its sender's ownership.
+    // An owner skips members that have already responded. Other roles keep querying them, because a member may have
+    // become the owner since its last response.
     for (const store of stores) {
       if (store === self || !view.isLive(store)) continue
       if (this.#replica.role === 'owner' && round.isResponseApplied(store, self, this.#replica.applied))

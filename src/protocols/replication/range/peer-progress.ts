@@ -26,8 +26,9 @@ export class PeerProgress {
   /** True if the peer has persistent storage. */
   durable = true
   /**
-   * Values from the peer's last digest: its version vector hash, its state number (0 before any digest), and the state
-   * number that it echoed.
+   * Three values from the peer's last anti-entropy digest. `vectorHash` hashes its version vector, and `stateNumber`
+   * its whole state (0 before any digest). `receivedState` is the last hash of this replica's state that the peer has
+   * seen.
    */
   vectorHash = ''
   stateNumber = 0

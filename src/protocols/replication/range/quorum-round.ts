@@ -13,6 +13,7 @@ interface TailResponse {
   /** The version vector that the member had synced when it responded. */
   readonly vector: VersionVector
   readonly ready: boolean
+  /** True if the member owned the range when it responded. */
   readonly active: boolean
   readonly durable: boolean
 }
@@ -51,8 +52,9 @@ export class QuorumRound {
 }
 
 /**
- * Returns the number of responses that overlaps every possible write quorum of the set (docs/internals/replication.md,
- * rule 4). A set smaller than W had no quorum, but still requires one response.
+ * Returns how many members must respond so that at least one of them has each acknowledged change
+ * (docs/internals/replication.md, rule 4). For example, three replicas with a write quorum of two need two responses.
+ * The minimum is one.
  */
 export function responsesNeeded({ members, quorum }: QueriedSet): number {
   return Math.max(1, members.length - quorum + 1)
@@ -113,6 +115,7 @@ interface DeletionView {
   readonly isBusy: boolean
   /** True if this member has persistent storage. */
   readonly durable: boolean
+  /** True if this member is leaving the mesh. */
   readonly leaves: boolean
 }
 

@@ -61,7 +61,8 @@ export class RemoteChanges {
   }
 
   /**
-   * Applies the actor's next batch. `defers` must be the value from when the batch's records were loaded or skipped.
+   * Applies a writer's next batch of changes, or only journals it if `defers` is true. Pass the value that `defers` had
+   * when the caller decided whether to load the batch's records.
    */
   apply(batch: ChangeBatch, defers: boolean): void {
     const replica = this.#replica
@@ -108,7 +109,7 @@ export class RemoteChanges {
       if (!bad.has(n)) replica.log.push(batchOf({ actor, n }, n === batch.n ? batch.after : [], bytes))
   }
 
-  /** Turns a deferred change into a hole after it has failed to decode. */
+  /** Marks a journaled change as missing in the version vectors, after it has failed to decode. */
   markUnreadable(actor: number, n: number): void {
     const replica = this.#replica
     replica.applied = replica.applied.withHoleAt(actor, n)
@@ -120,7 +121,7 @@ export class RemoteChanges {
   }
 }
 
-// --- Tracks this member's writes to one range: its actor, and the causal dependencies ("causes") of its next change.
+// --- Tracks this member's writes to one range: its actor, and the causal dependencies of its next change.
 
 const NONE: readonly Dot[] = Object.freeze([])
 
@@ -154,7 +155,9 @@ export class RangeWriter {
     this.#causes.set(actor, n)
   }
 
-  /** Lowers the dependency on `actor` to at most `n`, after a hole was found. */
+  /**
+   * Makes the next local change depend on the actor's changes only up to `n`, because the following one was unreadable.
+   */
   limitCause(actor: number, n: number): void {
     if ((this.#causes.get(actor) ?? 0) <= n) return
     if (n > 0) this.#causes.set(actor, n)

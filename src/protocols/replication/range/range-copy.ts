@@ -110,7 +110,10 @@ export class CopySender {
   }
 }
 
-/** `over` means that the copy was aborted in the meantime. `bad` means that a record was invalid. */
+/**
+ * The result of applying a chunk of a range copy: `taken` if it was applied, `over` if the copy was aborted meanwhile,
+ * or `bad` if a record was invalid.
+ */
 type ChunkOutcome = 'taken' | 'over' | 'bad'
 
 export interface ChunkTarget {
@@ -196,9 +199,9 @@ export class CopyReceiver {
   }
 
   /**
-   * Returns true if a member that has `vector` but lacks the record must have seen the task end. Covering the defining
-   * change is enough, because an isolated member may have kept running a task that was cancelled and dropped (trace
-   * 76).
+   * Given that a member lacks this record, returns true if its version vector proves that the task finished there. The
+   * member only has to have seen the task's definition. Later changes do not matter, because an isolated member may
+   * have kept running a cancelled task (trace 76).
    */
   hasEndedAt(vector: VersionVector, { dots, definedBy }: RecordHead): boolean {
     return vector.coversAll(definedBy === undefined ? dots : [definedBy])
@@ -243,7 +246,10 @@ export class CopyReceiver {
   }
 }
 
-/** Returns undefined if a record is unreadable or lies beyond the end of the chunk. */
+/**
+ * Decodes the metadata of a chunk's records. Returns undefined if a record is unreadable or lies beyond the end of the
+ * chunk.
+ */
 function headsOf({ range, upTo, records }: CopyChunk, store: ReplicaRecords): RecordHead[] | undefined {
   try {
     const heads = records.map(bytes => store.headOf(range, bytes))

@@ -43,11 +43,13 @@ export class RangeReplica implements Replica {
   readonly parts: ReplicaParts
   #applied: VersionVector
   synced: VersionVector
+  /** The sets of members that replicated the range earlier. */
   lists: FormerReplicaSets
   knowsAllLists = false
   isOnlyReplica: boolean
   role: RangeRole = 'none'
   ready: boolean
+  /** True if this owner took over without a quorum, so it may lack acknowledged changes. */
   unsure = false
   readonly log: ChangeLog
   readonly acks = new Acknowledgements()
@@ -71,6 +73,7 @@ export class RangeReplica implements Replica {
   handedOver = false
   /** True if this member is a temporary owner, because the owner named by the view denies ownership. */
   isTemporaryOwner = false
+  /** The range's current replicas, in order of preference for ownership. */
   list: readonly string[]
   quorum: number
   generation = 0
@@ -104,7 +107,10 @@ export class RangeReplica implements Replica {
     this.#writer.addCauses(this.applied.contiguousDots(), VersionVector.EMPTY)
   }
 
-  /** Local changes are added lazily, so a burst of writes allocates only one new version vector. */
+  /**
+   * The version vector of the changes applied on this member. Local changes are added lazily, so a burst of writes
+   * allocates only one new vector.
+   */
   get applied(): VersionVector {
     this.#applied = this.#writer.addWritten(this.#applied)
     return this.#applied
@@ -142,8 +148,8 @@ export class RangeReplica implements Replica {
   }
 
   /**
-   * True if this member is the owner and only replica, with no open former set. It needs no send log, because a future
-   * replica copies the range.
+   * True if this member is the range's owner and only replica, and no former replica still has to be queried. It then
+   * needs no send log, because a future replica copies the whole range.
    */
   get isUnshared(): boolean {
     return (
@@ -299,8 +305,8 @@ export class RangeReplica implements Replica {
   }
 
   /**
-   * Records a local change that the host has applied and journaled. `dots` are the record's dots. Those that arrived
-   * only in a copied record become dependencies, because receivers need them too.
+   * Queues a journaled local change for replication. `dots` identifies the earlier changes that its record includes.
+   * Any that arrived only in a copied record become dependencies, because receivers need them too.
    */
   wrote(bytes: Uint8Array, dots: readonly Dot[]): void {
     invariant(this.role !== 'deleting', 'nothing is written to a range that is let go')
@@ -364,7 +370,7 @@ export class RangeReplica implements Replica {
         this.handover.onActivated(from, message.number, now)
         break
       case 'overdue':
-        // An activating member does not deny ownership.
+        // Tell the sender if this member does not own the range, unless it is about to become the owner.
         if (!this.isOwner && this.role !== 'activating') this.incoming.denyOwnership(from)
         break
       case 'disown':
@@ -447,7 +453,7 @@ export class RangeReplica implements Replica {
       if (generation !== this.generation) return
       // Reuse the `applied` object where possible, so that comparisons can use identity.
       this.synced = applied.contains(this.synced) ? applied : this.synced.join(applied)
-      // Carry over holes that were found during the sync.
+      // Exclude the changes that turned out to be unreadable while the sync was running.
       for (const { actor, n } of this.applied.holes) this.synced = this.synced.withHoleAt(actor, n)
       this.#stability.changed()
       this.parts.wake(this)

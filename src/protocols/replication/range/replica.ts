@@ -52,6 +52,7 @@ export interface Replica {
   readonly log: ChangeLog
   readonly peers: ReadonlyMap<string, PeerProgress>
   readonly overdueCheck: OverdueCheck
+  /** The range's current replicas, in order of preference for ownership. */
   readonly list: readonly string[]
   /** The other live members of the replica set. */
   readonly others: readonly string[]
@@ -70,6 +71,7 @@ export interface Replica {
   readonly ready: boolean
   synced: VersionVector
   applied: VersionVector
+  /** The sets of members that replicated the range earlier. */
   lists: FormerReplicaSets
   /** True if this process knows every replica set that the range has had. */
   knowsAllLists: boolean
@@ -78,6 +80,7 @@ export interface Replica {
    */
   readonly isOnlyReplica: boolean
   role: RangeRole
+  /** True if this owner took over without a quorum, so it may lack acknowledged changes. */
   unsure: boolean
   round: QuorumRound | undefined
   handedOver: boolean

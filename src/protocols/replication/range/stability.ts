@@ -11,7 +11,10 @@ import type { Stable } from '../messages.ts'
 import { VersionVector } from '../version-vector.ts'
 import type { Replica } from './replica.ts'
 
-/** This many newly stable changes justify a `stable` message even if the replicas are in sync. */
+/**
+ * Once this many more changes have reached all replicas, the owner announces that, even though replicas in sync would
+ * eventually work it out themselves.
+ */
 const ANNOUNCE_THRESHOLD = 16
 
 export class Stability {
@@ -20,14 +23,15 @@ export class Stability {
   /** The version vector last reported to the host. */
   #reported = VersionVector.EMPTY
   /**
-   * The stable vector computed from peer reports under this view, followed by the last vector sent and its send time.
+   * The changes that all replicas have, according to their reports under the current view. The next two fields hold the
+   * last announced vector and its send time.
    */
   #computed = VersionVector.EMPTY
   #sent = VersionVector.EMPTY
   #sentAt = Number.NEGATIVE_INFINITY
   /**
-   * A `stable` message that waits until its required vector is synced. Newer messages go to `#later`. If they replaced
-   * this one, a busy range might never reach the required vector.
+   * The owner's announcement of fully replicated changes, held until this replica has caught up enough to use it. A
+   * newer announcement waits in `#nextAnnouncement`. If it replaced this one, a busy replica might never catch up.
    */
   #received: Stable | undefined
   #later: Stable | undefined
@@ -82,7 +86,10 @@ export class Stability {
       parts.host.transport.send(store, { type: 'stable', range, viewId: parts.view().id, vector, upTo })
   }
 
-  /** Queues a `stable` message. It is used only under the same view, and while no former replica set is open. */
+  /**
+   * Queues the owner's announcement of the changes that all replicas have. It is used only if both have the same
+   * membership view and no former replica may hold more changes.
+   */
   receive(from: string, stable: Stable): void {
     const { parts, list } = this.replica
     if (stable.viewId !== parts.view().id || !list.includes(from)) return
