@@ -51,7 +51,10 @@ export class RunCounts {
     for (;;) {
       const missing = [...this.#unflushed.keys()].filter(bucketId => !this.#cache.has(bucketId))
       if (missing.length === 0) return
-      if (this.#cache.size > CACHE_SIZE_MAX) this.#cache.clear()
+      // Changed buckets stay cached. Evicting them could make this loop endless.
+      if (this.#cache.size > CACHE_SIZE_MAX)
+        for (const bucketId of this.#cache.keys())
+          if (this.#unflushed.get(bucketId) === undefined) this.#cache.delete(bucketId)
       const values = await this.#store.getMany(missing.map(keyOf))
       for (const [i, bucketId] of missing.entries()) {
         const value = values[i]
