@@ -245,6 +245,7 @@ export class Mesh implements MeshCalls {
         clock: host.uncorrectedClock,
         corrected: host.correctClock,
         links: () => this.links.all,
+        members: () => this.nodes,
         wasSet: () => this.ranges.replication?.revalidateOwnership(),
         statusChanged: wrongByMs => this.#onClockStatusChanged(wrongByMs),
         answered: (node, { group, name, freeze, capabilities }) => {

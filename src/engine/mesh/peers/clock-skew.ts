@@ -15,6 +15,8 @@ import type { PeerLink } from './links.ts'
 export interface ClockSkewsParts {
   readonly clock: Clock
   readonly links: () => Iterable<PeerLink>
+  /** The node IDs of the mesh's members, including unreachable ones. */
+  readonly members: () => readonly string[]
   /** Called when the local clock jumps. No run may start until `isCompared()` returns true. */
   readonly wasSet: () => void
   /** Called with the local clock's error (positive if ahead), or with undefined once the clock is correct again. */
@@ -195,6 +197,7 @@ export class ClockSkews {
             uncertaintyMs,
             isConfirmed: answer.isConfirmed === true,
           })
+          this.#dropRemovedNodes()
           this.#hasResponse = true
           if (this.#isCompared) this.#evaluate()
           else this.isCompared()
@@ -203,6 +206,16 @@ export class ClockSkews {
         lost: clearPending,
       },
     )
+  }
+
+  /**
+   * Discards the measurements of removed nodes, which would otherwise accumulate and outvote the members. They are kept
+   * while fewer than two other members are measured, because two clocks cannot decide which of them is wrong.
+   */
+  #dropRemovedNodes(): void {
+    const members = new Set(this.#parts.members())
+    const removed = [...this.#byNode.keys()].filter(node => !members.has(node))
+    if (this.#byNode.size - removed.length >= 2) for (const node of removed) this.#byNode.delete(node)
   }
 
   /** A node that has restarted while most others are down knows only one other clock. That clock wins the tie if it is confirmed. */

@@ -25,6 +25,7 @@ test('a clock difference that latency could explain is not reported as skew', as
     {
       clock,
       links: () => links,
+      members: () => links.map(({ node }) => node),
       wasSet: () => {},
       statusChanged: () => {},
       answered: () => {},
@@ -36,5 +37,37 @@ test('a clock difference that latency could explain is not reported as skew', as
   expect(clockSkews.of('slow')).toBeUndefined()
   await clock.advanceBy(2000)
   expect([clockSkews.of('slow'), clockSkews.of('wrong'), clockSkews.of('back')]).toEqual([0, 4900, -900])
+  clockSkews.stop()
+})
+
+test.each([
+  { title: 'removed nodes do not outvote the members', members: ['a', 'b'], expected: undefined },
+  { title: 'removed nodes still break a tie between two members', members: ['a'], expected: -60_000 },
+])('$title', async ({ members, expected }) => {
+  const clock = new VirtualClock({ wallMs: 1e12 })
+  const links = members.map(node => linkOf(clock, node, 0, 0))
+  const removed = ['c', 'd', 'e', 'f'].map(node => linkOf(clock, node, 0, 60_000))
+  let nodes = [...links, ...removed].map(({ node }) => node)
+  let wrongByMs: number | undefined
+  const clockSkews = new ClockSkews(
+    {
+      clock,
+      links: () => links,
+      members: () => nodes,
+      wasSet: () => {},
+      statusChanged: ms => {
+        wrongByMs = ms
+      },
+      answered: () => {},
+      isMissing: () => false,
+    },
+    { skewMs: 60_000 },
+  )
+  for (const link of [...links, ...removed]) clockSkews.opened(link)
+  await clock.advanceBy(61_000)
+  expect(wrongByMs).toBe(-60_000)
+  nodes = members
+  await clock.advanceBy(60_000)
+  expect(wrongByMs).toBe(expected)
   clockSkews.stop()
 })
