@@ -200,6 +200,8 @@ export class EpochService {
 
   #onLeaderChanged(leader: string | undefined): void {
     this.#leader = leader
+    // Raft drops the unconfirmed reads of a deposed leader. Their requesters send them again.
+    if (leader !== this.#parts.self) this.#reads.clear()
     if (leader !== undefined) for (const [number, pending] of [...this.#pending]) this.#send(number, pending)
   }
 
