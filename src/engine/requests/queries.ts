@@ -304,7 +304,7 @@ export class Queries {
         const view = listedView(this.#store, record, filter.whole === true)
         const isFull = tasks.length >= limit || bytes >= RESPONSE_BYTES_MAX
         if (!isFull && matches(view)) {
-          tasks.push({ view, kept: [...record.kept], life: record.life })
+          tasks.push({ view, kept: [...record.kept], life: record.life, times: record })
           bytes += bytesOf(record, filter.whole === true)
           last = record
         }

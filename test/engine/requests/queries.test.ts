@@ -60,3 +60,19 @@ test('dead tasks are listed across pages', async () => {
   await Promise.allSettled(tasks.map(task => task.result()))
   expect(await idsOf(node.tasks({ state: 'dead' }))).toEqual(ids)
 })
+
+test('a listing of running tasks does not show a skipped occurrence as the next run', async () => {
+  const [started, finish] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const work = (): Promise<void> => {
+    started.resolve()
+    return finish.promise
+  }
+  await using node = await createNode({ handlers: { work } })
+  await node.schedule({ id: 'yearly', name: 'work', cron: '0 0 1 1 *', tz: 'UTC', start: '2090-06-01' })
+  await node.trigger('yearly')
+  await started.promise
+  await node.skip('yearly')
+  const listed = await Array.fromAsync(node.tasks({ state: 'running' }))
+  finish.resolve()
+  expect(listed.map(({ nextAt }) => nextAt)).toEqual([Date.UTC(2092, 0, 1)])
+})
