@@ -39,6 +39,7 @@ import {
   readRun,
   SHUTDOWN_HANDLE,
   writeCarrier,
+  writeStarted,
 } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { nameOfAttempt } from './attempt-reports.ts'
@@ -196,6 +197,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     this.#pendingHello = undefined
     this.#unreportedRuns = undefined
     this.#offered.clear()
+    this.#clearRunMetadata()
     this.#outgoing.reset()
     this.#outcomes.reset()
     this.#outcomeCount = 0
@@ -314,9 +316,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
 
   started(run: ForwardedRun, at: number): void {
     run.reports.startedAt = at
-    this.#outgoing.u8(MESSAGE.started)
-    this.#outgoing.varuint(run.remoteHandle)
-    this.#outgoing.f64(at)
+    writeStarted(this.#outgoing, run.remoteHandle, at)
     this.#host.requestTurnEnd()
   }
 
@@ -375,6 +375,10 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
     const count = reader.varuint()
     if (count > ITEMS_MAX) throw new CorruptBytes(`${count} runs in a message`)
     for (let i = 0; i < count; i++) this.#acceptRun(readRun(reader))
+    this.#clearRunMetadata()
+  }
+
+  #clearRunMetadata(): void {
     this.#traces.clear()
     this.#tenants.clear()
     this.#resumes.clear()

@@ -161,6 +161,7 @@ export function restoreResults<R extends Run>(
 
 const MESH_KINDS: ReadonlySet<number> = new Set([
   ENTRY.remoteChange,
+  ENTRY.remoteBatch,
   ENTRY.record,
   ENTRY.state,
   ENTRY.stateDeleted,

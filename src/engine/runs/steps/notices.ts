@@ -99,7 +99,7 @@ export class Notices {
 
   /** Pins the record while `read` loads data, and then calls the function that `read` resolves to. */
   #read(record: LiveRecord, read: () => Promise<() => void>): void {
-    const { retryLater, lifecycle } = this.#parts
+    const { retryLater, lifecycle, failed } = this.#parts
     record.pins++
     const then = (act: () => void): void => {
       record.pins--
@@ -107,7 +107,9 @@ export class Notices {
       act()
       this.#parts.requestTurnEnd()
     }
-    read().then(then, () => retryLater(() => then(() => lifecycle.settle(record))))
+    read()
+      .then(then, () => retryLater(() => then(() => lifecycle.settle(record))))
+      .catch(failed)
   }
 
   /** Rechecks the notice after a read, during which it may have been dropped or moved to another owner. */
