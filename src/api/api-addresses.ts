@@ -90,7 +90,10 @@ export class HttpAddresses implements MemberApis {
     return this.#members.map(({ token: _, ...member }) => member)
   }
 
-  /** A cached origin is accepted without waiting for a reload. This is safe because the request still needs a token. */
+  /**
+   * Returns whether an HTTP Origin belongs to a member's dashboard. A cached origin is accepted even if the cache is
+   * stale, which is safe because the request still needs a token.
+   */
   async isDashboardOrigin(origin: string): Promise<boolean> {
     const isKnown = (): boolean => this.#dashboardOrigins.some(url => isSameOrigin(url, origin))
     if (isKnown() && this.#isFresh()) return true
@@ -100,7 +103,10 @@ export class HttpAddresses implements MemberApis {
     return isKnown()
   }
 
-  /** Reloads a stale cache first, because the token may have been replaced or its node may have left. */
+  /**
+   * Returns whether the text is the API token of a mesh member. A stale cache is reloaded first, because the token may
+   * have been replaced or its node may have left.
+   */
   async isMemberToken(text: string): Promise<boolean> {
     if (this.#own === undefined || this.#own.ownTokenOnly) return false
     const hash = tokenHash(text)

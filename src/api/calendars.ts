@@ -60,7 +60,10 @@ export class CalendarCalls implements Calendars {
     return { ...calendarView(name, value), ...(report !== undefined && { report }) }
   }
 
-  /** A task created during the removal waits until its calendar exists again (see engine/runs/schedule-exceptions.ts). */
+  /**
+   * Removes a calendar unless a task uses it. If a task that uses it is created during the removal, that task waits
+   * until the calendar exists again (see engine/runs/schedule-exceptions.ts).
+   */
   async remove(name: string, options?: CallOptions): Promise<boolean> {
     const { settings, tasks } = this.#parts
     checkCalendarName(name)

@@ -59,6 +59,7 @@ interface ScheduleWaiter {
 }
 
 interface Batch {
+  /** The request number of the batch's first task. */
   firstN: number
   /** True if the batch uses a `requestId` from the user instead of this caller's request numbers. */
   hasUserRequestId: boolean
@@ -121,9 +122,9 @@ export class EngineCalls implements LinkUser {
   }
 
   /**
-   * Generates a unique, time-ordered task ID without coordination. IDs from one event-loop turn are grouped into shared
-   * ranges. `isSingle` prefers a range that this engine owns, and `place` selects a specific range (see
-   * model/task/ids.ts).
+   * Generates a unique, time-ordered task ID. The ID determines the task's hash range, so IDs from one event-loop turn
+   * are chosen to fall into few ranges. `isSingle` prefers a range that this node owns, and `place` selects a specific
+   * hash slot (see model/task/ids.ts).
    */
   mintId(isSingle = false, place?: number): string {
     if (place !== undefined) return this.#ids.nextAt(place, id => isInHashSlot(place, id))

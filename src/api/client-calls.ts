@@ -214,7 +214,7 @@ export class ClientCalls {
 
   async status(options?: CallOptions): Promise<StatusView> {
     const { status } = await this.#sender.query('status', {}, options)
-    // Nodes before 0.4.0 send only `takesWork`.
+    // Derive `ready` from its older name `takesWork`, which is the only one that nodes before 0.4.0 send.
     return { ...status, ready: status.takesWork }
   }
 

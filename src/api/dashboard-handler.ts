@@ -20,7 +20,10 @@ const checkShape = createValidator(
   ),
 )
 
-/** `ownToken` is the token of the node's own HTTP server, if it has one. Throws INVALID for invalid options. */
+/**
+ * Creates the request handler that `node.dashboard()` returns. `ownToken` is the token of the node's own HTTP server,
+ * if it has one. Throws INVALID for invalid options.
+ */
 export function createDashboardHandler<AppRequest>(
   options: DashboardOptions<AppRequest>,
   ownToken: string | undefined,

@@ -61,7 +61,10 @@ export class EngineLink {
     this.#out.reset()
   }
 
-  /** A corrupt frame closes the link, because later frames cannot be trusted. It must not crash the application. */
+  /**
+   * Dispatches each message in a frame from the engine. A corrupt frame closes the link instead of crashing the
+   * application, because later frames cannot be trusted.
+   */
   #onFrame(bytes: Uint8Array): void {
     if (!this.#open) return
     try {

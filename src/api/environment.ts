@@ -43,7 +43,10 @@ export function withMeshSecret(
   return isGiven || !env.CARILLON_SECRET ? mesh : { ...mesh, secret: env.CARILLON_SECRET }
 }
 
-/** Clients also put access keys into CARILLON_TOKEN. As the node's own token, such a key would become an admin that cannot be revoked. */
+/**
+ * Returns the node's admin token from CARILLON_TOKEN. The variable is ignored if it holds an access key meant for a
+ * client, because that key would gain admin rights and could not be revoked.
+ */
 export function apiTokenIn(env: Environment): string | undefined {
   return holdsAccessKey(env) ? undefined : checkedToken(env.CARILLON_TOKEN, 'CARILLON_TOKEN')
 }

@@ -68,8 +68,8 @@ export class EventFeed {
   }
 
   /**
-   * Subscribes immediately, even before the first `next()` call. The iterator ends when the signal aborts or the node
-   * closes.
+   * Returns an iterator over the matching events. It subscribes immediately, even before the first `next()` call, and
+   * ends when the signal aborts or the node closes.
    */
   watch(filter: EventFilter, signal: AbortSignal | undefined): AsyncIterableIterator<MeshEvent> {
     let wake = (): void => undefined

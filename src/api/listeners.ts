@@ -30,7 +30,10 @@ const {
 } = NODE_EVENTS
 export const CLIENT_EVENTS: Readonly<Record<keyof ClientEvents, true>> = clientEvents
 
-/** Events beyond this limit are dropped. A node that starts after long downtime can produce this many run events. */
+/**
+ * Maximum number of events that are buffered during startup, before the user can add listeners. Further events are
+ * dropped.
+ */
 const BUFFERED_EVENTS_MAX = 10_000
 
 type AnyListener = (event: EngineEvent) => void

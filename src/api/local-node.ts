@@ -14,7 +14,7 @@ import type { DashboardHandler, DashboardOptions, Node, OpenApi, OpenMonitor } f
 import { DuplicateScheduleCheck, type Log, Warnings } from './warnings.ts'
 import { LeasedRuns } from './workers/leased-runs.ts'
 
-/** All ranges of a standalone node. */
+/** The encoded set of all 256 hash ranges. A standalone node owns all of them. */
 const STANDALONE_RANGES = encodeRangeSet(Array(256).keys())
 
 interface NodeAddresses {
@@ -137,7 +137,8 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     const duplicateScheduleCheck = new DuplicateScheduleCheck({
       log,
       task: id => this.task(id),
-      // Passing ranges makes a standalone node stop scanning after a few thousand tasks, even if none matched.
+      // Keep the search cheap. With explicit hash ranges, a standalone node stops after scanning a few thousand tasks,
+      // instead of scanning until the page is full.
       tasksOf: (name, limit) =>
         this.taskPage(
           { name },
@@ -158,7 +159,10 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     this.members.announce(own)
   }
 
-  /** All callers await the same server shutdown, so the port is free once `close()` resolves. */
+  /**
+   * Shuts down the HTTP API, its workers and the mounted dashboards. All callers await the same server shutdown, so the
+   * port is free once `close()` resolves.
+   */
   protected override async closeExtensions(isLast = true): Promise<void> {
     this.members.stop()
     this.workers.drain()

@@ -18,7 +18,10 @@ import type { Handlers } from './types.ts'
 
 /** Options that have no meaning without `listen` or `join`. */
 const MESH_ONLY_OPTIONS = ['mesh', 'advertise', 'network', 'slots'] as const
-/** A smaller value was probably meant as seconds rather than milliseconds. */
+/**
+ * The minimum for `mesh.forgetAfter`, the downtime after which a member is removed. A smaller value was probably meant
+ * as seconds rather than milliseconds.
+ */
 const FORGET_AFTER_MS_MIN = 60_000
 export const TOKEN_PREFIX = 'crl1.'
 
@@ -62,7 +65,8 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
   return {
     listen,
     advertise,
-    // Never switch away from an explicit port or an advertised address, because other nodes rely on it.
+    // Fall back to a free port if the default port is in use. Never do so with an explicit port or an advertised
+    // address, because other nodes rely on those.
     movesPort: !hasExplicitPort(listen) && advertise === undefined,
     ...entry,
     expect: mesh.expect,

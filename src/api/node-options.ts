@@ -187,7 +187,10 @@ export function checkApiUrl(http: CreateNodeOptions<Handlers>['http']): string |
   return url.origin
 }
 
-/** Returns the API URL of a slot. The configured port belongs to the first slot. */
+/**
+ * Returns the API URL of one of several processes that share a data directory or database. The process in slot n uses
+ * the configured port plus n - 1.
+ */
 export function urlOfSlot(given: string, slot = 1): string {
   const url = new URL(given)
   if (url.port !== '') url.port = String(portOfSlot(Number(url.port), slot))

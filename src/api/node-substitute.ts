@@ -2,7 +2,10 @@
 
 type Substitute = (options: { readonly handlers?: object | undefined }) => unknown
 
-/** Shared by all copies of the package, because the application may bundle its own. */
+/**
+ * The global key of the function that creates stub nodes during `carillon check --app`. All copies of the package share
+ * it, because the application may bundle its own.
+ */
 const SUBSTITUTE = Symbol.for('carillon.substitute')
 const global = globalThis as { [SUBSTITUTE]?: Substitute }
 
@@ -10,7 +13,10 @@ export function substituteNodes(substitute: Substitute): void {
   global[SUBSTITUTE] = substitute
 }
 
-/** The object to return instead of a node or client. Undefined outside of a check. */
+/**
+ * Returns the stub that replaces a real node or client while `carillon check --app` loads an application. Returns
+ * undefined in normal operation.
+ */
 export function substituteFor(options: Parameters<Substitute>[0]): unknown {
   return global[SUBSTITUTE]?.(options)
 }

@@ -76,7 +76,8 @@ export class RetryDeduplicator {
     const isRetry = before?.n === n
     const entry = { input, n, delayMs, isWritten: isRetry && before.isWritten, isAwaited: true }
     this.#sent.set(input.id, entry)
-    // Keep the retry unresolved, so that engines remember its request number until it gets a response.
+    // A retry stays in the map of requests with an unknown outcome until it gets a response. Otherwise, engines could
+    // discard the request ID that deduplicates it.
     if (isRetry) this.#unresolved.set(input.id, entry)
     else this.#unresolved.delete(input.id)
   }
@@ -142,7 +143,10 @@ export class RetryDeduplicator {
   }
 }
 
-/** A retry that no node has accepted says nothing about the outcome of the first call. */
+/**
+ * Returns whether an error leaves it unknown if the write took effect. For a retry, this includes NOT_OWNER: no node
+ * accepted the retry, but the original call may have succeeded.
+ */
 function isOutcomeUnknown(answer: unknown, isRetry: boolean): answer is CarillonError {
   return (
     isCarillonError(answer) &&
@@ -161,7 +165,10 @@ function evictOldest(map: Map<string, unknown>): string[] {
   return dropped
 }
 
-/** Returns whether two calls request the same schedule. With `ifAbsent` (set by `key`), a matching ID is enough. */
+/**
+ * Returns whether two calls request the same schedule. For a create-only call (`ifAbsent`, set by the `key` option),
+ * the schedule does not matter.
+ */
 function isSameTime({ input: before, delayMs }: SentRequest, input: DefinitionInput, delay: number): boolean {
   if (input.ifAbsent) return true
   if (before.schedule.kind !== 'at' || input.schedule.kind !== 'at')

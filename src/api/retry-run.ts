@@ -53,7 +53,7 @@ export async function retryRun(
   for (const [field, flag] of Object.entries({ ignoreStepChanges, asItIs, dryRun }))
     if (flag !== undefined && typeof flag !== 'boolean') throw invalid(field, flag, 'true or false')
   if (dryRun === true) return retryPlanOf(await runToRetry(client, id, call), from)
-  // The wire format keeps the old name, which nodes of earlier versions understand.
+  // The wire format still uses `asItIs`, the old name of `ignoreStepChanges`, so that older nodes understand it.
   const ignores = ignoresStepChanges({ ignoreStepChanges, asItIs })
   const steps = from !== undefined || ignores === true ? { from, asItIs: ignores } : undefined
   if (changesPayload({ payload, merge })) return retryWithPayload(parts, id, { payload, merge }, steps, call)

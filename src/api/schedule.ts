@@ -47,7 +47,10 @@ interface SchedulingParts {
 const SCHEDULE_OPTIONS = ['signal', 'requestId', 'whenFull'] as const
 /** The default `startWithin` of a broadcast task, whose target process may exit before running it. */
 const BROADCAST_WITHIN = '1m'
-/** Each status query waits half a second for an unresponsive node. */
+/**
+ * How many times `broadcast()` queries the mesh status while a live node has not reported its handlers. Each query
+ * waits half a second for an unresponsive node.
+ */
 const STATUS_ATTEMPTS_MAX = 10
 
 export class Scheduling {
@@ -76,8 +79,8 @@ export class Scheduling {
     options: ScheduleOptions | undefined,
   ): Promise<unknown> {
     try {
-      // For schedule('mail', data, options), as in other libraries, skip the options so that the error names the first
-      // argument.
+      // Users of other libraries may call schedule('mail', data). Do not validate the second argument in that case, so
+      // that the error points to the real mistake in the first argument.
       const call = typeof tasks === 'object' ? checkedScheduleOptions(options) : {}
       if (Array.isArray(tasks)) return this.#scheduleAll(tasks as readonly TaskOptions[], call)
       return this.#scheduleOne(tasks as TaskOptions, call)
@@ -164,7 +167,8 @@ export class Scheduling {
     const parts: ImportParts = {
       engineCalls,
       task: (id, signal) => this.#parts.task(id, { signal }),
-      // Bypass the per-task call queue, because this import may already be at its head.
+      // Calls on the same task normally wait in a queue. Bypass it here, because this import may already be at its head
+      // and would wait for itself.
       schedule: async input => (await this.#sendEach([input], call, origin, true))[0]!,
     }
     const restored: Array<ScheduledBody | CarillonError> = []
@@ -251,7 +255,10 @@ export class Scheduling {
     )
   }
 
-  /** Refreshes the timestamps of tasks that had to wait for the mesh, because the engine rejects old requests. */
+  /**
+   * Sends the tasks once the mesh is ready. Tasks that had to wait get a new timestamp, because the engine rejects old
+   * requests.
+   */
   #sendOnce(
     inputs: readonly DefinitionInput[],
     { signal, requestId }: ChangeOptions,
@@ -318,8 +325,8 @@ export class Scheduling {
   }
 
   /**
-   * Sets `origin` on recurring tasks, except those defined by application code, which will redefine them at its next
-   * start.
+   * Records on recurring tasks that they were created outside application code (`origin`). Existing tasks that
+   * application code defined are not marked, because the code redefines them at its next start.
    */
   async #withOrigin(
     inputs: readonly DefinitionInput[],

@@ -51,7 +51,7 @@ interface StartOptions {
   readonly log?: ((line: string) => void) | undefined
 }
 
-/** How long startup retries while the database is starting or full. Later calls wait for it equally long. */
+/** How long startup is retried while the database is starting or full. */
 const RETRY_MS_MAX = 5000
 const PAUSE_MS = 200
 
@@ -126,8 +126,8 @@ export function abortError(signal: AbortSignal): CarillonError {
  */
 const YOUNG_GENERATION_MB = 96
 /**
- * A smaller limit for nodes that communicate through their database, which bounds their throughput anyway. It saves 16
- * MB on small instances.
+ * The young generation size for nodes that communicate through their database. The database limits their throughput
+ * anyway, and the smaller heap saves 16 MB.
  */
 const SMALL_YOUNG_GENERATION_MB = 3
 

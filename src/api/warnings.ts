@@ -26,7 +26,9 @@ interface WarningsParts {
  */
 export const MISSING_HANDLER_DELAY_MS = 3000
 export const MISSING_REPLICAS_DELAY_MS = 30_000
-/** Nodes that start together need several seconds to form a mesh. */
+/**
+ * The delay before warning that the mesh is not ready. Nodes that start together need several seconds to form a mesh.
+ */
 export const NOT_READY_DELAY_MS = 10_000
 const TEXT_MAX = 300
 

@@ -21,7 +21,10 @@ const COMMAND_TIMEOUT_MS = 60_000
  */
 const TEXT_MAX = 4000
 
-/** Rejects if delivery fails. `commands` is the node's allowlist of shell commands. */
+/**
+ * Sends an alert to its webhook, its shell command or both, and rejects if that fails. `commands` is the node's
+ * allowlist of shell commands.
+ */
 export async function deliverAlert(
   { url, command }: Pick<Alert, 'url' | 'command'>,
   message: AlertMessage,

@@ -34,7 +34,7 @@ const DRAIN_STAGGER_MS = 60_000
 /** Delay before a drain is retried. Draining requires another node that can receive the tasks. */
 const DRAIN_RETRY_MS = 60_000
 
-/** The node that takes the slot. */
+/** The running node that takes over a stopped node's database slot and hosts the failover engine. */
 interface FailoverHost {
   readonly data: EngineThreadData
   readonly open: OpenDatabase
@@ -87,7 +87,8 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
     .finally(end)
   let stopTimer: NodeJS.Timeout | undefined
   void ended.then(() => clearTimeout(stopTimer))
-  // Giving up is safe. Each pending change is either in the journal for the next holder or was never acknowledged.
+  // Stops the engine abruptly if its graceful shutdown fails or times out. This is safe, because every acknowledged
+  // change is already in the journal, which the slot's next holder replays.
   const giveUp = (cause?: unknown): void =>
     engine.failed(
       new CarillonError(
@@ -107,8 +108,8 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
 }
 
 /**
- * Keeps the member's zone and weight, so that range placement does not change. Listens on a free port, because this
- * node uses the configured one.
+ * Builds the mesh settings of a failover engine. They keep the stopped member's zone and weight, so that range
+ * placement does not change. They use a free port, because the hosting node occupies the configured one.
  */
 function failoverMeshSettings(mesh: MeshSettings, { zone, weight }: ViewMember): MeshSettings {
   const { listen = DATABASE } = mesh

@@ -66,7 +66,10 @@ const FAST_POLL_DURATION_MS = 1500
  * make a lone instance wait longer before it can serve calls.
  */
 const STARTUP_DELAY_MS = 1000
-/** Extra takeover delay per rank, which lets nodes with fewer slots try first. */
+/**
+ * Nodes are ranked by the number of slots that they hold. Each rank waits this much longer before a takeover, so the
+ * least loaded node tries first.
+ */
 const RANK_DELAY_MS = 100
 /** Time reserved for an instance to acquire a slot that it has requested. */
 const HANDOVER_GRACE_MS = 1000
@@ -85,7 +88,10 @@ export class Failover {
   readonly #retryAt = new Map<number, number>()
   /** The last observed epoch of each slot, and when it was first observed. */
   readonly #epochs = new Map<number, { readonly epoch: bigint; readonly at: number }>()
-  /** For each slot, the holder's token at the last time the slot's member was live. */
+  /**
+   * For each slot, the lease token from when its member was last seen live. A matching token shows that this node has
+   * been in contact with the slot's current holder.
+   */
   readonly #lastLiveTokens = new Map<number, string | undefined>()
   /** When each member became unreachable, by member ID. */
   #awaySince = new Map<string, number>()
@@ -173,10 +179,11 @@ export class Failover {
     if (before?.epoch !== BigInt(epoch)) this.#epochs.set(slot, { epoch: BigInt(epoch), at: now })
   }
 
-  /** Returns the time at which the first-ranked node may take the slot, or Infinity if the slot is still in use. */
+  /** Returns the earliest time at which any node may take over the slot, or Infinity if the slot is still in use. */
   #freeAt({ known, member }: FailoverTarget, now: number): number {
     const { slot, epoch, held, isAwaited } = known
-    // Membership is slow to give up on a member that this node has never contacted, so rely on the expired lease.
+    // Treat the member as gone if its lease has expired and was never renewed since this node started. Failure
+    // detection would be slow here, because this node has never contacted the member.
     const wasGone =
       held?.isOver === true &&
       this.#initialSlots?.find(each => each.slot === slot)?.held?.until === held.until

@@ -25,7 +25,7 @@ export class LoopDelay {
     this.#fields = new Float64Array(shared)
   }
 
-  /** The timer does not keep the process alive. */
+  /** Starts measuring this thread's event loop delay. The timer does not keep the process alive. */
   start(): this {
     this.#fields.set([now(), now()])
     this.#timer = setInterval(() => this.#beat(), BEAT_MS).unref()

@@ -30,7 +30,10 @@ const RESOLVED_MAX = 64
 
 const LOCAL = 'local'
 const MDNS = 'mdns'
-/** A pseudo-address that cannot collide with a real one. It is a readable phrase because error messages include it. */
+/**
+ * A `join` address that stands for all other nodes that use this node's database. The value is a readable phrase
+ * because error messages include it.
+ */
 export const OTHERS_IN_DATABASE = 'another node that uses the same database'
 /** The `listen` value of a node that communicates only through the database. */
 export const DATABASE = 'database'
@@ -186,9 +189,15 @@ export interface AddressLookup {
 
 /** Maximum delay between dials of an unreachable machine. */
 const BACKOFF_MS_MAX = 5000
-/** Loopback dials are cheap, and new nodes rely on a quick takeover of the rendezvous port (see `foundingAloneMs`). */
+/**
+ * Maximum delay between dials of the local discovery port. It is short, because a failed dial is how a node learns that
+ * the port's holder has died and that it must take over the port.
+ */
 const LOCAL_BACKOFF_MS_MAX = 1000
-/** Retry quickly, because a node publishes its address shortly after it starts. */
+/**
+ * Maximum delay between dials of nodes that are found through the database. It is short, because a node publishes its
+ * address soon after it starts.
+ */
 const DATABASE_BACKOFF_MS_MAX = 1000
 
 const NO_ENDPOINTS: FoundEndpoints = { endpoints: [], isWhole: true }

@@ -37,7 +37,7 @@ export interface AdmissionContext {
   readonly random: Random
   readonly self: string
   readonly peer: string
-  /** Undefined while this node has no secret. */
+  /** The keys derived from the mesh secrets, or undefined while this node has no secret. */
   readonly keys: MeshKeys | undefined
   /** The join token of a node without a secret. */
   readonly token: JoinToken | undefined
@@ -213,6 +213,7 @@ function connectionId(transcript: Uint8Array): string {
 
 class AdmissionRejected extends Error {
   readonly reason: RejectionReason
+  /** True if the peer rejected this node, and false if this node rejected the peer. */
   readonly byThem: boolean
   /** The peer's version. */
   readonly version: number

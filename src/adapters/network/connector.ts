@@ -242,7 +242,10 @@ export class Connector {
 class PendingLink {
   readonly link: EncryptedLink
   connection: PeerConnection | undefined
-  /** Channel streams that arrived before the dialler's verdict. There is no ordering between streams. */
+  /**
+   * Buffers channel streams that arrive before the last message of the admission handshake. This can happen because
+   * separate streams are not ordered.
+   */
   #earlyStreams: { readonly plane: NetworkChannel; readonly stream: ByteStream }[] | undefined = []
 
   constructor(link: EncryptedLink) {

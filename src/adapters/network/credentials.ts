@@ -125,7 +125,10 @@ function seedOf(text: string, path: string): Uint8Array {
   )
 }
 
-/** These store keys use the prefix `n` (see engine/store/keys.ts). */
+/**
+ * The storage keys of the node's private key ('nk') and of the redeemed join tokens ('nt'). See engine/store/keys.ts
+ * for the other prefixes.
+ */
 const NODE_KEY = Uint8Array.of(0x6e, 0x6b)
 const TOKENS_KEY = Uint8Array.of(0x6e, 0x74)
 

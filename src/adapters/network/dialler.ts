@@ -28,7 +28,7 @@ export interface DialHost {
   readonly clock: Clock
   readonly random: Random
   lookup(address: string): AddressLookup
-  /** Never rejects. */
+  /** Connects to one endpoint. Failures are returned in the result, so the promise never rejects. */
   dial(endpoint: Endpoint, address: string, signal: AbortSignal): Promise<DialResult>
   attached(peer: string, dial: EndpointDial): void
   failed(address: string, why: DialFailure): void
@@ -137,6 +137,7 @@ function isConclusive(result: DialResult): boolean {
 /** Dials one machine at an address. */
 export class EndpointDial {
   state: 'dialling' | 'waiting' | 'attached' | 'self' | 'over' = 'dialling'
+  /** True until the machine has accepted or rejected a dial. */
   isSought = true
   readonly #host: DialHost
   readonly #dialler: Dialler

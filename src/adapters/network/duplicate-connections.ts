@@ -12,7 +12,7 @@ import { CONNECTIONS_MAX, type ConnectionHello } from './admission-messages.ts'
 interface KnownConnection {
   readonly id: string
   readonly peer: string
-  /** The peer's hello that came with this connection. */
+  /** The peer's list of its connections to this node, as sent in this connection's handshake. */
   theirs: ConnectionHello | undefined
 }
 

@@ -19,7 +19,7 @@ const CREDIT_BYTES = 4
 type FrameType = keyof typeof FRAME
 
 interface FrameSink {
-  /** The frame has its own buffer. */
+  /** Receives the body of a data frame. The buffer is not reused, so the receiver may keep it. */
   data(frame: Uint8Array): void
   credit(bytes: number): void
   ping(): void
@@ -67,7 +67,10 @@ export class FrameDecoder {
     this.#sink = sink
   }
 
-  /** Throws CorruptBytes on malformed input, after which the decoder is unusable. */
+  /**
+   * Decodes a received chunk and passes each complete frame to the sink. Throws CorruptBytes on malformed input, after
+   * which the decoder is unusable.
+   */
   push(bytes: Uint8Array): void {
     let at = 0
     while (at < bytes.length) {

@@ -23,7 +23,7 @@ import { type Endpoint, endpointText, type FoundEndpoints, type Lan } from './ad
 import { hashOf } from './mesh-secret.ts'
 import type { Multicast, MulticastEvents } from './multicast.ts'
 
-/** The same limit as for the addresses of one DNS name. */
+/** Maximum number of discovered endpoints that are remembered. */
 const ENDPOINTS_MAX = 64
 const ENDPOINTS_PER_HOST_MAX = 16
 /** Maximum number of records read from each section of a packet. Carillon's packets have two records. */
@@ -207,7 +207,7 @@ export class MdnsLan implements Lan {
   }
 }
 
-/** The tag of all nodes whose mesh has this name. */
+/** Hashes the mesh name into the DNS label under which the mesh's nodes announce themselves. */
 export function tagOf(name: string): string {
   return Buffer.from(hashOf('carillon mdns', Buffer.from(name)))
     .toString('hex')

@@ -307,7 +307,10 @@ export class Libp2pNetwork implements Network {
     this.#addresses = own.length > 0 ? own : dialableAddresses(this.#listensAt)
   }
 
-  /** Returns undefined if local discovery is off or this node does not listen. */
+  /**
+   * Creates the helper that claims this host's local discovery port. Returns undefined if local discovery is off or
+   * this node does not listen.
+   */
   #makeRendezvous(): Rendezvous | undefined {
     const { local, listen } = this.#options
     const endpoint = local === undefined ? undefined : localEndpoint(local)

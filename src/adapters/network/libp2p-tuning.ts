@@ -102,7 +102,8 @@ function optimizeReads<T extends { readonly connection: object }>(secured: T): T
   if (decoder === undefined || handshake === undefined) return secured
   // Return 0 instead of throwing on an incomplete length prefix. The decoder then waits for more bytes.
   decoder.lengthDecoder = bytes => (bytes.length < 2 ? 0 : bytes.getUint16(0))
-  // Noise would concatenate the chunks into an output buffer that Node's cipher never uses.
+  // Decrypt the message directly. Noise's own method would first concatenate the chunks into an output buffer that
+  // Node's cipher never uses.
   stream.decrypt = message => {
     if (message.byteLength < TAG_BYTES)
       throw new RangeError('the encrypted message has no authentication tag')

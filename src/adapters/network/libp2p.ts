@@ -48,7 +48,7 @@ export interface ByteStream {
 interface LinkEvents {
   /** The peer has opened a stream. */
   stream(protocol: string, stream: ByteStream): void
-  /** Called once. */
+  /** Called once when the link closes. */
   closed(why: LinkCloseReason): void
 }
 
@@ -57,7 +57,7 @@ export interface EncryptedLink {
   readonly peer: string
   /** The peer's endpoint. */
   readonly remote: Endpoint
-  /** Events begin in the next turn. */
+  /** Registers the link's event handlers. They are never called synchronously from this method. */
   listen(events: LinkEvents): void
   open(protocol: string, signal: AbortSignal): Promise<ByteStream>
   /** Lifts the handshake limits after the peer is admitted. */

@@ -122,7 +122,7 @@ export async function openNetwork(
         void credentials?.keep(access).catch(error => refused('STORE_FAILED', String(error))),
     },
   )
-  // Even a redeemed token supplies the addresses of its issuer.
+  // Take the addresses to dial from the join token if there is one, even if the token was redeemed on an earlier start.
   const given = settings.token === undefined ? settings.join : readToken(settings.token).addresses
   const isLocalOnly = settings.expect === undefined && given.every(isLocal)
   const isAwaited = database?.trackBootstrapWaiters()

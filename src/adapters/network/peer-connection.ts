@@ -39,9 +39,13 @@ export class PeerConnection {
   readonly address: string | undefined
   readonly peer: string
   readonly link: EncryptedLink
-  /** The hello that the peer sent during admission. */
+  /**
+   * The peer's list of its connections to this node, sent during admission. It is used to resolve duplicate
+   * connections.
+   */
   theirs: ConnectionHello | undefined
   state: 'proven' | 'opening' | 'up' | 'over' = 'proven'
+  /** When all channels became ready, in monotonic ms, or 0 until then. */
   upAt = 0
   readonly #clock: Clock
   readonly #host: PeerConnectionHost

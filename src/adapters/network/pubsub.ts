@@ -115,7 +115,7 @@ export class GossipTopics implements Topics {
   connected(connection: GossipConnection): void {
     if (this.#isStopped) return
     const peer = connection.remotePeer.toString()
-    // Otherwise gossipsub would keep using the streams of the replaced connection.
+    // Disconnect the peer's previous connection first. Otherwise gossipsub would keep using that connection's streams.
     const former = this.#connections.get(peer)
     if (former !== undefined && former !== connection) this.disconnected(former)
     this.#connections.set(peer, connection)

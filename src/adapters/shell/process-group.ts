@@ -9,7 +9,10 @@
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 
-/** Poll frequently, because the system can reuse the ID of an empty group. */
+/**
+ * How often a terminating process group is checked for survivors. The interval is short, because the system can reuse
+ * the ID of an empty group.
+ */
 const POLL_INTERVAL_MS = 100
 /** Time between SIGTERM and SIGKILL for groups that are still running when this process exits. */
 const EXIT_KILL_AFTER_MS = 5000

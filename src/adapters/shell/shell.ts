@@ -140,7 +140,8 @@ export function shellHandler(options: ShellHandlerOptions): (run: ShellRun) => P
 }
 
 /**
- * Returns the variables that describe the occurrence. To match cron, crontab entries get them only during a backfill.
+ * Returns the environment variables that tell a command its scheduled time and whether it is a backfill. Crontab
+ * entries get them only during a backfill, so that their normal environment matches cron's.
  */
 function occurrenceEnv(
   { scheduledAt, backfilled = false }: ShellRun,

@@ -146,8 +146,8 @@ async function exists(path: string): Promise<boolean> {
 
 async function checkFormat(path: string): Promise<void> {
   const formatPath = join(path, 'FORMAT')
-  // List the directory before reading FORMAT. A concurrent opener creates FORMAT first, so its files never look
-  // foreign.
+  // List the directory before reading FORMAT. Another process that initializes the directory at the same time writes
+  // FORMAT first, so in this order its files cannot be mistaken for unrelated files.
   const names = await readdir(path).catch((error: unknown) => {
     throw storeError(error, `Cannot read ${path}`)
   })

@@ -219,8 +219,8 @@ function isMeta(key: Uint8Array): boolean {
 }
 
 /**
- * Credentials stay unencrypted, because a node accesses them before the metadata record, even if its startup then
- * fails.
+ * Returns whether the key belongs to the node's credentials, which are stored unencrypted. A node reads and writes them
+ * before the metadata record that identifies the encryption key, even if its startup then fails.
  */
 function isPlain(key: Uint8Array): boolean {
   return key[0] === CREDENTIALS_PREFIX

@@ -150,7 +150,8 @@ export class LevelStore implements Store {
       )
     }
     this.#level = level
-    // Restore the ballast before a compaction can use the space that was just released.
+    // Recreate the ballast file, which reserves emergency disk space, before a compaction can use the space that
+    // deleting it freed.
     await this.#fillBallast(await this.#spaceOf(this.#path))
     // The last writes of an earlier process may be in the page cache only.
     this.#unsynced = true
@@ -360,7 +361,7 @@ export class LevelStore implements Store {
         const file = await openFile(join(this.#path, log), 'r')
         await file.datasync().finally(() => file.close())
       } catch (error) {
-        // LevelDB deletes a log only after syncing its contents to a table.
+        // A missing log needs no sync, because LevelDB deletes a log only after syncing its contents to a table.
         if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
       }
     }

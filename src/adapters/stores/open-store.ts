@@ -14,7 +14,10 @@ import { type SharedDatabase, SLOTS_MAX } from './databases/shared-database.ts'
 import type { KnownSlot } from './databases/slots.ts'
 import { MemoryStore } from './memory-store.ts'
 
-/** The faster renewal interval for slots that other nodes can take over (adapters/failover/failover.ts). */
+/**
+ * The lease renewal interval when other nodes can take over this node's database slot. It is shorter than the default,
+ * so that they detect a failure sooner (adapters/failover/failover.ts).
+ */
 const FAILOVER_RENEW_MS = 500
 
 export interface OpenStore {

@@ -107,7 +107,10 @@ function readSources(frames: CallStack): void {
   }
 }
 
-/** A function ends at its last possible breakpoint. */
+/**
+ * Reads the source of a stack frame's function through the inspector. V8 reports only where the function starts, so its
+ * last possible breakpoint locates the end.
+ */
 function readSource(
   session: Session,
   { scriptId, startLine, startColumn }: Debugger.ScriptParsedEventDataType,
@@ -137,7 +140,10 @@ function readSource(
   return { text: script.slice(start, end), start }
 }
 
-/** The last breakpoint of an endless loop is at the start of a call. The arguments of that call belong to the function too. */
+/**
+ * Returns the offset of the brace that closes the block around `from`. This is needed for a function with an endless
+ * loop, whose last breakpoint is at a call instead of at the function's end.
+ */
 function endOfBlock(script: string, from: number): number {
   let depth = 0
   for (const { 0: token, index } of script
@@ -149,7 +155,7 @@ function endOfBlock(script: string, from: number): number {
   return from
 }
 
-/** A session in the same thread answers synchronously. */
+/** Sends an inspector command and returns its result. A session in the same thread responds synchronously. */
 function post<T>(session: Session, method: string, params: object): T | undefined {
   let response: T | undefined
   session.post(method, params, (error, result) => {

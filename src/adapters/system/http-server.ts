@@ -33,7 +33,10 @@ export function addressText(host: string, port: number): string {
 
 /** The idle timeout, which exceeds the usual load balancer default of 60 s or less. */
 const KEEP_ALIVE_MS = 70_000
-/** A new connection may stay idle just as long before its first request. */
+/**
+ * The time limit for receiving a request. It exceeds the idle timeout, because a load balancer may open a connection
+ * long before it sends the first request.
+ */
 const REQUEST_MS_MAX = KEEP_ALIVE_MS + 5000
 /** How often Node checks these timeouts. */
 const CHECK_MS = 5000

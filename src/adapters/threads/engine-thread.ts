@@ -79,7 +79,8 @@ async function run(data: EngineThreadData): Promise<void> {
       const { mesh } = engine
       const joins = network.join.includes(OTHERS_IN_DATABASE)
       if (!joins || (await shared.waitForAdmission(() => mesh?.membership.isAdmitted === true))) break
-      // No live member can admit this new one, so start over and take a stopped member's slot.
+      // This node took an empty database slot, but no live member remains to admit it to the mesh. Start over and take
+      // a stopped member's slot instead.
       await engine.stop(0)
       await open.close()
     }

@@ -17,8 +17,9 @@ import type { EngineThreadData, MeshSettings } from './thread-data.ts'
 /** Number of ranges loaded concurrently from a database, to hide its round-trip latency. */
 const RANGE_LOAD_CONCURRENCY = 16
 /**
- * The pause between failure probes sent through the database. Each probe costs four statements, and leases already
- * detect failures. A longer pause would show a dead node as live for longer if no node takes its slot.
+ * The pause between the failure detector's pings when nodes communicate through the database. It is long, because each
+ * ping costs four statements and leases already detect failures. An even longer pause would show a dead node as live
+ * for longer.
  */
 const PROBE_PAUSE_MS = 10_000
 

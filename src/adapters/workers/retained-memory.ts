@@ -12,8 +12,9 @@ import { runInNewContext } from 'node:vm'
 
 const MIB = 1024 * 1024
 /**
- * Fractions of the headroom above the baseline. At the first, a replacement worker starts. At the second, this worker
- * stops accepting runs. Lower values replace workers more often, and higher values let them exceed their limit further.
+ * Thresholds for leaked memory, as fractions of the memory that was still available after the first run. At the first
+ * threshold, a replacement worker starts. At the second, this worker stops accepting runs. Lower values replace workers
+ * more often, and higher values let them exceed their limit further.
  */
 const REPLACE_AT = 0.25
 const FULL_AT = 0.5

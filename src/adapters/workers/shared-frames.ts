@@ -122,7 +122,8 @@ export class SharedFrameReader {
       const joined = this.#readConsecutive()
       if (joined !== undefined) this.#frame(joined)
       const early = this.#early.get(this.#next)
-      // Any frame written in the meantime has triggered another wake-up.
+      // Stop without checking the ring again. If the worker has written another frame meanwhile, it has also sent
+      // another wake-up.
       if (early === undefined) return
       this.#early.delete(this.#next++)
       this.#frame(early)

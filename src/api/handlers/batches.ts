@@ -86,7 +86,8 @@ export class BatchExecutor implements Executor {
 
   start(run: HandlerRun, host: ExecutorHost): void {
     this.#host = host
-    // The run was in transit when the last batch slot filled. Return it, since another process may have capacity.
+    // The maximum number of batches is already running, because the last one started while this run was in transit.
+    // Give the run back to the engine, since another process may have capacity.
     if (this.#activeBatches.size >= this.#parts.concurrency)
       return host.ended(run, 'unstarted', undefined, true)
     this.#waiting.push(run)

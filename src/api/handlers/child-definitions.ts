@@ -39,8 +39,8 @@ export class ChildDefinitions
   }
 
   /**
-   * Returns whether this attempt is still current. Throws UNCONFIRMED if the query fails, since a failure proves
-   * nothing.
+   * Asks the engine whether this attempt is still the run's current attempt. Throws UNCONFIRMED if the query fails,
+   * because the answer is then unknown.
    */
   async owned({ idempotencyKey: id, attempt, fence }: HandlerRun): Promise<boolean> {
     try {

@@ -48,6 +48,7 @@ export const CURRENT_RUNTIME: Runtime = {
 interface LoadedFile extends Runtime {
   /** The path as the user wrote it, for error messages. */
   readonly path: string
+  /** The absolute path. */
   readonly full: string
 }
 

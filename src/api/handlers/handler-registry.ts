@@ -27,6 +27,7 @@ interface HandlerRegistryOptions {
   /** The worker name that identifies this process in the mesh. */
   readonly worker: string
   readonly profile: Profile
+  /** Either 'node' or 'client', for error messages. */
   readonly what: string
   readonly capture?: 'console' | undefined
   readonly labels?: readonly string[] | undefined

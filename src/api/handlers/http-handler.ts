@@ -82,7 +82,8 @@ export class HttpHandler {
       const waitMs =
         status === 429 || status === 503 ? retryAfterMs(answer.headers['retry-after']) : undefined
       if (waitMs !== undefined) this.#pausedUntil = Math.max(this.#pausedUntil, Date.now() + waitMs)
-      // A proxy also returns 503 if the service crashed while processing the request.
+      // Never resend an at-most-once run after a 503. A proxy also returns that status if the service crashed after
+      // doing the work.
       const mayBeDone = status === 503 && run.message.isOnce === true
       if (waitMs === undefined || mayBeDone) throw this.#statusError(answer)
     }

@@ -98,8 +98,8 @@ function completeWorkflow(run: HandlerRun, host: ExecutorHost, result: unknown):
       steps.complete()
       return completeAttempt(run, host, result, true)
     }
-    // On the last attempt, fail instead of blocking the run, because applications written for earlier releases expect
-    // it to finish.
+    // The handler returned without calling some recorded steps, so its code has changed. Block the run until the code
+    // is fixed. On the last attempt, fail the run instead, as earlier releases did.
     if (run.message.isLast !== true) return steps.holdAtEnd(forgotten)
     const names = forgotten.map(entry => `"${stepDisplayName(entry)}"`).join(', ')
     const why = `The handler returned without calling ${names}, which this run completed earlier. Restore the missing steps and retry the run, or retry with ignoreStepChanges.`

@@ -58,7 +58,10 @@ export interface WorkflowServices {
   child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array
   suspend(run: HandlerRun): void
   failed(run: HandlerRun, error: string): void
-  /** Whether the run must stop before its next step. `isRequested` is true if the task's owner has asked for that. */
+  /**
+   * Returns whether the run must stop before its next step and continue in another process, as during a shutdown.
+   * `isRequested` is true if the node that owns the task has asked for that.
+   */
   handsOver?(run: HandlerRun, isRequested: boolean): boolean
   warn?(line: string): void
   /** Returns a uniformly distributed number in [0, 1). */
@@ -105,7 +108,10 @@ export interface HandlerRegistration {
   readonly version: number
   /** How many times this name has been registered in this process, including this registration. */
   readonly number: number
-  /** A random ID for this registration across all processes. Created when a replay mismatch first blocks a run. */
+  /**
+   * A random ID for this registration, created on demand. A workflow run that is blocked by a code change stores the
+   * ID, so that it is not replayed with the same code again.
+   */
   edition?: string
 }
 

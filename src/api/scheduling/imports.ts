@@ -43,8 +43,8 @@ export function importedTask(line: ExportedTask, defaults: TaskDefaults, at: str
   const isPlain = NAME_PATTERN.test(id ?? '') && (place === undefined || isInHashSlot(place, id ?? ''))
   if (isPlain) return { line, input: defineTask(options, defaults, at) }
   const input = defineTask({ ...options, id: undefined }, defaults, at)
-  // The ID would fail validation. It is either a generated child task ID, or an `inOrder` ID that version 0.1.0 put in
-  // the wrong range.
+  // The exported ID would fail validation, so it is set after the task is defined. It is either the generated ID of a
+  // child task, or the ID of an `inOrder` task that version 0.1.0 put in the wrong hash range.
   const own = checkId(id)
   const keepsId = record !== undefined || place === undefined
   return {

@@ -45,10 +45,13 @@ interface TaskSnapshot {
   readonly forecasts: Map<number, Forecast>
 }
 
-/** If the mesh has more tasks, the forecast uses this many as a sample. */
+/** Maximum number of tasks that are read to forecast the load per minute. In a larger mesh, these serve as a sample. */
 const TASKS_MAX = 20_000
 const SNAPSHOT_TTL_MS = 10_000
-/** Consecutive forecasts overlap, so that every jitter window fits within one forecast. */
+/**
+ * The time between the starts of consecutive load forecasts. It is shorter than a forecast, so forecasts overlap and
+ * every task's jitter window fits entirely within one of them.
+ */
 const FORECAST_STEP_MS = FORECAST_MINUTES * MINUTE_MS - AUTO_JITTER_MS_MAX - 2 * MINUTE_MS
 
 export function hasAutoJitter({ schedule }: Pick<DefinitionInput, 'schedule'>): boolean {

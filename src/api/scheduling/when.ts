@@ -23,7 +23,10 @@ interface WhenParts {
 type TaskSchedule = Pick<DefinitionInput, 'id' | 'schedule'>
 
 const POLL_BACKOFF = { firstMs: 2, maxMs: 200 }
-/** Long enough for a range that lost its owner to fail over. */
+/**
+ * How long `schedule()` waits for a task to be subscribed to its dependencies. This is long enough for another node to
+ * take over if a dependency's node has failed.
+ */
 const SUBSCRIBE_TIMEOUT_MS = 20_000
 
 export function hasWhen({ schedule }: TaskSchedule): boolean {

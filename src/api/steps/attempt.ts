@@ -70,7 +70,10 @@ export class WorkflowAttempt implements StepsAttempt {
     else this.#idleCallbacks.push(done)
   }
 
-  /** `isFetching` is true if the attempt is waiting for result chunks, which will now never arrive. */
+  /**
+   * Aborts the attempt, so that no further step starts. `isFetching` is true if the attempt is waiting for large stored
+   * results, which will now never arrive.
+   */
   abort(isFetching: boolean): void {
     this.#isAborted = true
     this.turns.abort()

@@ -1,8 +1,10 @@
 /**
- * Numbers the calls that share a kind and a name. Calls are normally numbered in order of arrival. Parallel branches that work outside of
- * steps may arrive in a different order on replay, so a note stores the branch of each such call, and replay returns the number to that branch.
+ * Numbers workflow calls that share a name, as in `charge` and `charge#2`, so that each call finds its own stored
+ * result on replay.
  *
- * Entries keep their keys, so releases that ignore the notes still replay the run in order of arrival.
+ * Calls are normally numbered in order of arrival. The branches of a `Promise.all` may arrive in a different order on
+ * replay if they await I/O outside of steps. A metadata entry (a note) therefore records which branch got each number.
+ * Older releases ignore these notes and still number calls by arrival.
  */
 
 import { hashText } from '../../model/task/derived-ids.ts'
@@ -11,33 +13,42 @@ import { stepKeyOf } from '../../model/task/steps/keys.ts'
 import { BRANCH_NOTE_PREFIX, noteEntry } from '../../model/task/steps/notes.ts'
 import type { StepLog } from './step-log.ts'
 
-/** The calls of one kind, name and label. */
+/** The numbering state for all workflow calls with the same kind, name and label, such as all steps named `charge`. */
 export interface CallSeries {
   readonly kind: StepKind
   readonly name: string
   readonly label: string
   /** The lowest free number. */
   next: number
-  /** Numbers above `next` that are taken. */
+  /** Call numbers above `next` that parallel branches have already used out of order. */
   taken: Set<number> | undefined
   readonly stored: StoredBranches | undefined
 }
 
 class StoredBranches {
   readonly byNumber = new Map<number, string>()
-  /** The numbers of each branch, highest first. Numbers are removed once they are taken. */
+  /**
+   * The call numbers that each parallel branch received in earlier invocations, highest first. A number is removed once
+   * this replay has used it.
+   */
   readonly byBranch = new Map<string, number[]>()
   lowest = 0
-  /** Every free number below this value is reserved for a branch. */
+  /**
+   * The next candidate number for a call whose branch has no recorded number. All lower numbers are used or reserved
+   * for other branches.
+   */
   unassigned = 1
   /** True once a recorded branch has made a call in this invocation. */
   isConfirmed = false
-  /** The new index of the only stored branch, after the list of branches was reordered. */
+  /**
+   * Set if the only branch that used this name now has a different index in its `Promise.all`, because the array was
+   * reordered. Holds the new index.
+   */
   movedTo: string | undefined
 }
 
 export class CallNumbers {
-  /** The branch of the current call. Empty if it is unknown. */
+  /** The `Promise.all` branch that makes the current call, such as '2', or '2.0' if nested. Empty if it is unknown. */
   branch = ''
   readonly #log: StepLog
   readonly #warn: (name: string) => void
@@ -68,7 +79,11 @@ export class CallNumbers {
     return series
   }
 
-  /** Exactly one other branch has used the name. Either that branch has yet to arrive, or it is the current branch with a new index. */
+  /**
+   * Returns true if it is unclear whether the stored results for this name belong to the current `Promise.all` branch.
+   * They were recorded by one branch with another index. That branch may simply be slower, or it may be this branch
+   * after the array was reordered.
+   */
   isAmbiguous({ stored }: CallSeries): boolean {
     if (stored === undefined || this.branch === '' || stored.isConfirmed) return false
     return stored.byBranch.size === 1 && !stored.byBranch.has(this.branch)
@@ -79,7 +94,8 @@ export class CallNumbers {
     const { kind, stored, next } = series
     if (stored === undefined || this.branch === '' || this.isAmbiguous(series)) return next
     if (!stored.byNumber.has(next) && this.#isStored(series, next)) return next
-    // A worker pool starts several steps synchronously. Its later items belong to whichever worker arrives first.
+    // If the first calls recorded no branch, the handler probably uses a promise pool, which starts several steps
+    // synchronously. Any branch of a pool may take the next item, so number the calls by arrival.
     if (kind === 'step' && stored.lowest > 2) return next
     const own = stored.byBranch.get(this.branch) ?? []
     while (own.length > 0 && isTaken(series, own.at(-1) as number)) own.pop()
@@ -124,7 +140,8 @@ export class CallNumbers {
   ): boolean {
     if (movedTo !== undefined) return this.branch !== '' && this.branch !== movedTo
     if (byBranch.size < 2) return false
-    // Branches that repeat a name may take their items from a shared queue.
+    // The call arrived out of order. That is unsafe if a branch used the name more than once, because the branches may
+    // take their items from a shared queue and get different items on replay.
     if (number !== next) return byNumber.size > byBranch.size
     return (byNumber.get(number) ?? this.branch) !== this.branch
   }

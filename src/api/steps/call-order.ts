@@ -10,9 +10,9 @@ import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
 export interface TrackedCall {
   readonly kind: StepKind
   readonly key: string
-  /** The entry that was stored when the call was made. */
+  /** The entry that an earlier invocation of the handler stored for this call, or undefined if the call is new. */
   readonly known: StepEntry | undefined
-  /** The call has the option `added`. */
+  /** True if the user passed `added: true`, which declares that a deploy inserted this call. */
   readonly added: boolean
 }
 
@@ -23,9 +23,15 @@ export interface ReceivedCall {
   readonly hasFailed: boolean
 }
 
-/** A call follows a result directly if it comes within this many microtasks. No timer or I/O callback can run in between. */
+/**
+ * Detects whether a handler awaited I/O or a timer between a step's result and its next workflow call. A call within
+ * this many microtasks of the result cannot have done so.
+ */
 const MICROTASKS_AFTER_RESULT = 48
-/** The microtask budget for further calls that follow the same result. */
+/**
+ * After a workflow call, another call within this many microtasks counts as part of the same burst, with no I/O or
+ * timer in between.
+ */
 const MICROTASKS_AFTER_CALL = 4
 const RESOLVED = Promise.resolve()
 
@@ -36,7 +42,7 @@ export class CallOrder {
   isDirect = true
   /** True if `isDirect` was true for every call so far. */
   isDeterministic = true
-  /** The current call is the first after a timer or I/O outside of steps. */
+  /** True if the handler awaited a timer or I/O outside of steps just before the current call. */
   startsTurn = false
   callCount = 0
   resultCount = 0

@@ -44,7 +44,9 @@ export class CallSite {
     this.numbers.branch = mayVary ? branchOf(this.stack) : ''
   }
 
-  /** Continues a call that was delayed. */
+  /**
+   * Restores the call stack and parallel branch of a workflow call that was delayed to let other branches replay first.
+   */
   resume(stack: CallStack): void {
     this.#order.recordCall()
     this.#stack = stack
@@ -69,7 +71,10 @@ export class CallSite {
     return sleepExpression(this.stack)
   }
 
-  /** Warns if a step in an unknown branch follows outside work while the previous step of its name is still in flight. */
+  /**
+   * Warns if two steps with the same name may swap results on replay. That can happen if the first is still running and
+   * the second starts after untracked I/O, in a parallel branch that cannot be identified.
+   */
   checkOverlap(name: string): void {
     if (!this.#order.startsTurn || this.numbers.branch !== '') return
     const { next } = this.numbers.seriesOf('step', name)

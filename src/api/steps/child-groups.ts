@@ -38,7 +38,10 @@ interface ChildRef {
   readonly n: number
 }
 
-/** The stored list of a group's children. `of` contains their identities. */
+/**
+ * The stored list of the child tasks that one `run.all()` call started. `of` contains a hash of each child's
+ * definition.
+ */
 interface GroupMembers {
   readonly of: readonly string[]
   /** Each child's 0-based position in the `run.all()` list. Omitted if the group contains the whole list. */
@@ -61,7 +64,10 @@ interface ChildrenPlan {
 /** The children that one `run.all()` call waits for. */
 export interface RequestedChildren {
   readonly children: readonly ChildRef[]
-  /** The keys of the children's groups, excluding superseded groups. */
+  /**
+   * The keys of the groups that contain these children. A group is the set of children that were started together.
+   * Abandoned groups are excluded.
+   */
   readonly groups: readonly string[]
   readonly until: AwaitedChildren['mode']
 }
@@ -90,7 +96,10 @@ export class ChildGroups {
   #recorded: Map<string, ChildRef> | undefined
   /** Recorded children by position, regardless of which handler code started them. */
   readonly #byPosition = new Map<string, ChildRef>()
-  /** The original key and retry round of each permanently failed child, by identity. */
+  /**
+   * Children that failed permanently, by the hash of their definition. If the parent requests one again, the new task
+   * is linked to the original child's key and retry round.
+   */
   readonly #failedChildren = new Map<string, { readonly key: string; readonly round: number }>()
   readonly #claimed = new Set<string>()
   /** The hash of the function that started each group, by group key. */
@@ -149,7 +158,10 @@ export class ChildGroups {
     return caller && hashText(caller.source).slice(0, 12)
   }
 
-  /** Counts the unrequested recorded children whose positions are now taken by new tasks for the same handler. */
+  /**
+   * Counts the new child tasks that take the array position of a recorded child with the same handler but another
+   * definition. A count above zero suggests that the workflow's code has changed.
+   */
   countReplaced({ call, ids, children }: MatchedChildren): number {
     if (this.#byPosition.size === 0) return 0
     return ids.filter((id, i) => {
@@ -231,7 +243,10 @@ export class ChildGroups {
     return children.findLast(isOpen) === undefined
   }
 
-  /** Returns the groups that can be closed. Other groups have children that a later call may still request. */
+  /**
+   * Returns the groups of child tasks that have finished, so that their outcome can be recorded. Other groups stay
+   * open, because a later `run.all()` call may still request their children.
+   */
   ended({ groups, until }: RequestedChildren): readonly StepEntry[] {
     return this.#open(groups).filter(entry => {
       const { ended, failed } = this.#steps.childrenOf(entry.key)
@@ -259,8 +274,8 @@ export class ChildGroups {
   results({ children, groups, until }: RequestedChildren): unknown[] {
     for (const all of groups) {
       const { state, body = NO_BODY } = this.#steps.get('all', all) ?? {}
-      // Either the children were rejected, or they were retried successfully after the handler had received their
-      // failure.
+      // The group failed although none of its children is failed. Either the children could not be created, or they
+      // were retried successfully after the handler had seen the failure. Throw the group's stored error.
       if (state === 'failed' && this.#steps.childrenOf(all).failed === 0) throw decodeStepError(body)
     }
     const ends = children.map(child => this.#steps.get('child', keyOfChild(child)))
@@ -329,7 +344,8 @@ export class ChildGroups {
       for (const [i, id] of of.entries()) {
         const child = { all: entry.key, n: i + 1 }
         if (!this.#isReusable(child)) {
-          // `tries` is the retry round of the failure plus one, or 0 if the child cannot be retried.
+          // Remember a failed child so that it can be retried. In a child's entry, `tries` holds its retry round plus
+          // one, and 0 means that it cannot be retried.
           const end = this.#steps.get('child', keyOfChild(child))
           if (end === undefined || end.tries === 0) continue
           const isSubstitute = noteOf(this.#steps, substituteNote(end.key)) !== undefined
@@ -341,8 +357,8 @@ export class ChildGroups {
         }
         known.set(id, child)
         this.#byPosition.set(positionKey(originalKeyOf(entry.key), at?.[i] ?? i, id), child)
-        // If the parent's code and payload are unchanged, also match by position. The child's payload may contain a
-        // timestamp.
+        // A child's payload may differ on every replay, for example if it contains a timestamp. If the parent's code
+        // and payload are unchanged, children are therefore also matched by array position.
         if (by === this.#host.fingerprint)
           known.set(positionOrKey(originalKeyOf(entry.key), at?.[i] ?? i, id), child)
       }
@@ -351,8 +367,8 @@ export class ChildGroups {
   }
 
   /**
-   * A failed child is reused only until its group is superseded. If the failure made the run fail, the child runs
-   * again.
+   * Returns whether a replay can use this recorded child instead of starting a new task. A successful child is always
+   * reused. A failed child is reused unless its failure made the parent's attempt fail.
    */
   #isReusable({ all, n }: ChildRef): boolean {
     const end = this.#steps.get('child', keyOfChild({ all, n }))
@@ -381,7 +397,7 @@ interface MatchedChildren {
   readonly groups: readonly StepEntry[]
   readonly newCount: number
   readonly caller: string | undefined
-  /** Undefined if a new group must be started. */
+  /** The children to wait for if all of them already exist. Undefined if some must be started first. */
   readonly requested: RequestedChildren | undefined
 }
 

@@ -69,7 +69,10 @@ export class ChunkFetcher {
   }
 }
 
-/** A consumed message needs no fetch, because its wait entry contains the body. */
+/**
+ * Returns whether an entry's body is stored in separate chunks and must be fetched. A consumed message is excluded,
+ * because the `waitFor` entry that received it has the same body.
+ */
 function needsFetch(entry: StepEntry): boolean {
   return isChunked(entry) && (entry.kind !== 'message' || entry.state === 'open')
 }

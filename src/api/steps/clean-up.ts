@@ -25,7 +25,10 @@ interface CleanUpParts {
 
 /** How long the handler may spend on cleanup before compensation starts anyway. */
 const GRACE_MS = 30_000
-/** Stops a loop that catches every error after this many cancellation errors. */
+/**
+ * Maximum number of cancellation errors thrown into one handler. This stops a loop that catches every error and tries
+ * again.
+ */
 const THROWS_MAX = 1000
 
 export class CancellationCleanup {
@@ -33,8 +36,9 @@ export class CancellationCleanup {
   readonly #reason: Error
   #throws = 0
   /**
-   * The names of calls rejected since the last `always` step. Earlier names are in `#cleanedUp`, and a loop that
-   * repeats one of those is stopped.
+   * The names of the calls that received the cancellation error since the last cleanup step (`always: true`). The next
+   * cleanup step moves them to `#namesRejectedBeforeCleanup`. A call that repeats one of those names is in a loop and
+   * is stopped.
    */
   readonly #rejectedNames: string[] = []
   readonly #cleanedUp = new Set<string>()
@@ -99,8 +103,9 @@ export class CancellationCleanup {
   }
 
   /**
-   * A handler that checks its signal may exit before it reaches its `finally` block or registers its compensations
-   * (`lacksUndo`). Returns true if the handler must be invoked again with a delayed abort.
+   * Returns true if a cancelled handler must be invoked again, with `run.signal` aborting later. A handler that sees an
+   * aborted signal may exit before it reaches its `finally` block. `lacksUndo` is true if it exited before registering
+   * all compensation functions.
    */
   requestReplayIfNeeded(lacksUndo: boolean): boolean {
     const { log, history } = this.#parts

@@ -105,8 +105,8 @@ export class Compensations {
       ({ key }) => `step "${key}" could not be undone: ${UNREGISTERED_MESSAGE}`,
     )
     for (const each of this.#completed.sort((a, b) => b.order - a.order)) {
-      // Hand over only without compensation errors, which would be lost, and without an open wait, which would delay
-      // the next process.
+      // During a shutdown, suspend the run so that another process executes the remaining compensations. Stay here if a
+      // compensation has failed, because its error would be lost, or if a pending wait would delay the resumption.
       const now = host.now()
       if (waits.handsOver && problems.length === 0 && steps.wakeAt(now) <= now) return attempt.suspend()
       const problem = await this.#compensateStep(each)

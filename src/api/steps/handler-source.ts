@@ -7,13 +7,20 @@ import { type CallStack, callersOf } from '../../adapters/system/call-stack.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
 import type { StepKind } from '../../model/task/steps/entries.ts'
 
-/** A name in a call of `step` or `waitFor`, or in the option `was`. */
+/**
+ * A step or message name found in the handler's source: in a call of `step` or `waitFor`, or in the `was` option, which
+ * lists previous names.
+ */
 export interface NamedCall {
-  /** Undefined for `was`, which applies to every kind. */
+  /**
+   * Whether the name belongs to a step or a wait. Undefined for a previous name from the `was` option, which can belong
+   * to either.
+   */
   readonly kind: StepKind | undefined
   readonly name: RegExp
+  /** The offset of the call in the source text. */
   readonly at: number
-  /** The call directly follows `?` or `:`. */
+  /** True if the call directly follows `?` or `:`, so it is probably one branch of a ternary expression. */
   readonly isChoice: boolean
 }
 
@@ -25,9 +32,15 @@ const CHOICE = /[?:]\s*(?:await\s+)?[\w.]*$/
 const PLACEHOLDER = /\$\{[^}]*\}/
 const LOOP = /\b(?:for|while|do|map|flatMap|forEach|reduce|from)\b/
 const UNNAMED_SLEEPS = /\.sleep\(\s*(['"`])([^'"`$]{1,64})\1\s*\)/g
-/** A string literal, or arithmetic on numbers and UPPER_CASE constants. */
+/**
+ * Matches a `sleep()` call with a constant duration: a string literal, or arithmetic on numbers and UPPER_CASE
+ * constants.
+ */
 const CONSTANT_SLEEP = /^sleep\(\s*(?:(['"`])[^'"`$]{1,64}\1|(?:[A-Z\d_.*+/\s]|(?<=\d)e){1,80})\s*[,)]/
-/** The first argument, with one level of parentheses. */
+/**
+ * Matches a `sleep()` or `sleepUntil()` call up to the end of its first argument, which may contain one level of
+ * parentheses.
+ */
 const SLEEP_ARGUMENT = /^sleep(?:Until)?\((?:[^(),]|\([^()]{0,200}\)){0,200}/
 const STARTS_CHILDREN = /(?<!Promise|steps)\.all\s*[(<]/
 
@@ -58,7 +71,10 @@ export class FunctionSource {
     return this.#calls.filter(call => (call.kind ?? kind) === kind && call.name.test(name))
   }
 
-  /** Whether `call` can still be made after one of the calls `current`. `isRepeat` is true if the name of `call` has been used before. */
+  /**
+   * Estimates from the source text whether the handler can still reach `call` after one of the calls in `current`. It
+   * cannot if they are alternatives of a conditional. `isRepeat` is true if the name of `call` has been used before.
+   */
   mayFollow(call: NamedCall, current: readonly NamedCall[], isRepeat: boolean): boolean {
     if (call.isChoice) return false
     const follows = (other: NamedCall): boolean =>
@@ -74,7 +90,10 @@ export class FunctionSource {
   }
 }
 
-/** The functions on the stack, and those on the stack of the handler's first call that enclose one of them, such as a `then` callback. */
+/**
+ * Returns the source code of the functions on the stack. A `then` callback runs without its enclosing function on the
+ * stack, so enclosing functions are added from `first`, the stack of the handler's first workflow call.
+ */
 export function sourcesOn(stack: CallStack, first: CallStack): string[] {
   const current = callersOf(stack).map(({ source }) => source)
   const enclosing = callersOf(first).flatMap(({ source }) =>
@@ -101,7 +120,8 @@ export function startsChildren(source: string): boolean {
 
 function patternOf(quote: string | undefined, literal: string): RegExp[] {
   const parts = quote === '`' ? literal.split(PLACEHOLDER) : [literal]
-  // A name that consists of placeholders matches anything, and many placeholders make the pattern slow.
+  // Ignore a template literal without fixed text, because it would match every step name. Also ignore one with many
+  // placeholders, because its pattern would be slow.
   if (!parts.some(part => /[\p{L}\d_]/u.test(part)) || parts.length > 4) return []
   return [new RegExp(`^${parts.map(part => part.replace(/[^\w\s]/g, '\\$&')).join('.*')}$`, 's')]
 }

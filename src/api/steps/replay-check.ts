@@ -80,7 +80,8 @@ export const SANDBOX_ERROR_TEXT = 'Access to this API has been restricted'
 /** The time limit for replaying one run. Workflow timers are capped at half of this limit. */
 const REPLAY_TIMEOUT_MS = 10_000
 /**
- * Further findings are grouped by handler only, because step names that contain IDs would make every finding unique.
+ * Maximum number of distinct findings in a report. Further findings are grouped by handler, because step names that
+ * contain IDs would make every finding unique.
  */
 const FINDINGS_MAX = 10
 const RUNS_SHOWN = 3

@@ -35,13 +35,16 @@ const BRANCH_WAIT_MS_MAX = 60_000
 /** A blocked run is rechecked after a tenth of the time it has been blocked, within these bounds. */
 const RECHECK_MS_MIN = 5000
 const RECHECK_MS_MAX = 120_000
-/** The maximum numbers of handler registrations and step names stored in a hold. */
+/**
+ * Limits on what a blocked run stores: the IDs of the handler registrations that could not replay it, and the names of
+ * the steps that were not replayed.
+ */
 const EDITIONS_MAX = 16
 const NAMES_MAX = 5
 
 export class ReplayGuard {
   readonly #parts: ReplayGuardParts
-  /** The hold that was in effect when this attempt began. */
+  /** Why the run was blocked before this attempt began, or undefined if it was not blocked. */
   readonly #previousHold: Hold | undefined
   /** True if the user retried the run with `ignoreStepChanges`. */
   readonly ignoresStepChanges: boolean
@@ -89,12 +92,17 @@ export class ReplayGuard {
     return true
   }
 
-  /** Starts a new step or wait once every recorded entry that it might have replaced has been replayed. */
+  /**
+   * Starts a step or wait that has no stored entry. The call could be a renamed step that already ran, so it first
+   * waits until the handler has replayed all stored steps that it might replace. If that does not happen, the run is
+   * blocked.
+   */
   beforeNew<T>(kind: StepKind, name: string, begin: () => Promise<T>): Promise<T> {
     const { host, history, captureSources } = this.#parts
     const candidates = history.unreplayed.replacedBy(kind, name, [host.source])
     if (candidates.length === 0) return begin()
-    // The registered function may be a wrapper. The callers are read only if no parallel branch requests the candidates in this turn.
+    // The registered handler may only wrap the real workflow, so also search the source of the calling functions. That
+    // is slow, so it is skipped if parallel branches replay the missing steps in this turn.
     const sources = captureSources()
     let sets: typeof candidates | undefined
     const replaced = (): typeof candidates => (sets ??= history.unreplayed.replacedBy(kind, name, sources()))
@@ -105,7 +113,10 @@ export class ReplayGuard {
     return this.#startOrHold(isFree, () => createHoldReason('step', name, left()), begin)
   }
 
-  /** Blocks the run, once no step is in flight, because the entry may belong to another call. */
+  /**
+   * Blocks the run because, after a code change, it is unclear which call a stored sleep or wait belongs to. Steps in
+   * flight finish first.
+   */
   holdAsAmbiguous(entry: StepEntry): Promise<never> {
     return this.#startOrHold(
       () => false,

@@ -8,7 +8,9 @@ import type { StepHistory } from './replayed-steps.ts'
 import { sleepCall, waitCall } from './wait-calls.ts'
 import type { WaitIdentity } from './wait-identity.ts'
 
-/** The call at which the check has stopped. */
+/**
+ * The first workflow call without a stored result. A replay check stops there, because it must not execute anything.
+ */
 export interface StopPoint {
   readonly name: string
   readonly isNew: boolean
@@ -18,11 +20,15 @@ export interface StopPoint {
 }
 
 export interface ReplayPrediction {
+  /** The name of the call at which the replay check stopped. */
   readonly at: string
   readonly isNew: boolean
   /** Recorded entries that the handler has not replayed and that its source does not mention. */
   readonly left: readonly StepEntry[]
-  /** A stored sleep or wait that a later call would find, although it may belong to a removed call. */
+  /**
+   * A stored sleep or wait that would block the run, because it is unclear whether it belongs to a later call or to a
+   * call that was removed.
+   */
   readonly doubtful?: StepEntry | undefined
 }
 
@@ -41,7 +47,8 @@ export function predictReplay(
 
   const sources = stop.sources()
   const functions = sources.map(source => new FunctionSource(source))
-  // Most calls of `all` have no name.
+  // `run.all()` calls usually have no name to search for. If the source contains any such call, assume that it will
+  // replay the stored child tasks.
   const expectsChildren = isNew && sources.some(startsChildren)
   const left = history
     .missingCalls(history.unreplayed.missingFromSource(sources))

@@ -26,6 +26,7 @@ const NOTHING_LEFT = new UnreplayedSteps(NONE)
 /** The result of looking up a call: its key, and its recorded entry if there is one. */
 export interface StepLookup {
   readonly key: string
+  /** The entry that an earlier invocation stored for this call, if any. */
   readonly known: StepEntry | undefined
   /** True if the run has never started this call. */
   readonly isNew: boolean
@@ -43,7 +44,8 @@ export class StepHistory {
   readonly #results: readonly StepEntry[]
   #position = 0
   /**
-   * Results delivered ahead of `#position`. Stored as kind and key, because fetching a body replaces the entry object.
+   * Stored results that were delivered out of order, before `#nextResultIndex` reached them. They are identified by
+   * kind and key, because fetching a large result replaces the entry object.
    */
   readonly #deliveredEarly = new Set<string>()
   /** Requested results that are queued for delivery in their recorded order. */
@@ -143,7 +145,7 @@ export class StepHistory {
     for (const former of was) {
       if (lookup.isNew) lookup = this.#lookUpPreviousName(lookup, kind, former, label)
       if (lookup.isNew && label !== '') lookup = this.#lookUpPreviousName(lookup, kind, name, former)
-      // The wait may previously have had no label.
+      // A deploy may have added the wait's `name` option (its label), so also look for an entry without a label.
       if (lookup.isNew && label !== '') lookup = this.#lookUpPreviousName(lookup, kind, former, '')
     }
     const { key, known } = lookup
@@ -152,7 +154,10 @@ export class StepHistory {
     return lookup
   }
 
-  /** Looks up a call under a previous name. A match uses up a call number of that name. */
+  /**
+   * Looks for the stored entry of a renamed call under its previous name. A match counts as a call of that name, so the
+   * next lookup finds the next entry.
+   */
   #lookUpPreviousName(own: StepLookup, kind: StepKind, name: string, label: string): StepLookup {
     const count = this.numbers.peek(this.numbers.seriesOf(kind, name, label))
     const found = find(this.#recorded as Steps, kind, name, count, label)
@@ -174,8 +179,8 @@ export class StepHistory {
   }
 
   /**
-   * Returns the unreplayed entries that indicate a code change. Excludes groups of calls that were made, and steps from
-   * `catch` blocks.
+   * Returns the stored calls that the handler has not made again, which indicate a code change. Unused children of a
+   * replayed `run.all()` call do not count, and neither do steps from `catch` blocks.
    */
   missingCalls(entries = this.unreplayed.values()): StepEntry[] {
     return entries
@@ -222,8 +227,8 @@ export class StepHistory {
 }
 
 /**
- * Finds a call's entry, skipping superseded entries. The replacement either continues an unfinished entry or starts
- * again.
+ * Finds the stored entry of a call. A call whose entry was abandoned, for example after a failed attempt, gets a new
+ * key. If the abandoned entry was unfinished, it continues under that key. Otherwise the call starts again.
  */
 function find(steps: Steps, kind: StepKind, name: string, count: number, label: string): StepLookup {
   let key = stepKeyOf(kind, name, count, 1, label)
@@ -242,7 +247,10 @@ function isSame(kept: StepEntry | undefined, { kind, key }: StepEntry): boolean 
   return kept?.key === key && kept.kind === kind
 }
 
-/** A blocked run's waits are superseded, so its open hold note also counts as a wait. */
+/**
+ * Returns whether the run's last invocation ended by waiting. This includes a run that was blocked by a code change,
+ * whose only open entry may be the one that describes the block.
+ */
 function isSuspendedAtWait(steps: Steps): boolean {
   return steps.open().some(({ kind, body }) => CALL_KINDS.includes(kind) || body.length > 0)
 }

@@ -60,7 +60,10 @@ export class RunSteps {
   readonly #host: StepsHost
   readonly #history: StepHistory
   readonly #invokedAt: number
-  /** Undefined if the run has no recorded steps. */
+  /**
+   * Blocks the run if the handler's code no longer matches its recorded steps. Undefined if the run has no recorded
+   * steps.
+   */
   readonly #guard: ReplayGuard | undefined
   readonly #cleanUp: CancellationCleanup | undefined
   #lazyChunks: ChunkFetcher | undefined
@@ -215,7 +218,8 @@ export class RunSteps {
   #anySleep(call: ParsedWait): Promise<void> {
     const within = this.#calls.current
     if (within === undefined) return this.#verified(call, lookup => this.#sleep(call, lookup))
-    // A finished step is not invoked again, so its sleeps are numbered separately.
+    // This sleep is inside a step. A replay skips finished steps, so number the sleep within its step. Otherwise it
+    // would shift the numbers of later sleeps.
     this.#site.numbers.branch = ''
     return this.#sleep(call, this.#lookUp('sleep', call.name, originalKeyOf(within.key)))
   }
@@ -266,7 +270,8 @@ export class RunSteps {
     return this.#unlessHeld('wait', name, lookup, added, () => {
       // If the wait has a `name` option, `was` lists previous wait names instead of message names.
       const names = call.isNamed ? [name] : [...was, name]
-      // If the message has already arrived, the wait reuses its share of the storage limit.
+      // A wait normally needs room for one more stored entry. It needs none if its message has already arrived, because
+      // the message was already counted.
       const room = this.#log.firstMessage(names) === undefined ? 1 : 0
       const blocked = this.#blockIfNeeded(name, known, room, added)
       if (blocked !== undefined) return blocked
@@ -293,7 +298,8 @@ export class RunSteps {
     for (const { key } of groups) this.#log.trackCall('all', key)
     this.#recordCallTiming()
     const last = groups.toSorted((a, b) => a.order - b.order).at(-1)
-    // The earliest group identifies the call even if another call was inserted before it.
+    // Identify this call by the key under which its first children were stored. That key stays the same if a deploy
+    // inserts another `run.all()` before it.
     const [key = call] = groups
       .map(each => originalKeyOf(each.key))
       .sort((a, b) => parseStepKey(a)[1] - parseStepKey(b)[1])
@@ -314,7 +320,10 @@ export class RunSteps {
 
   // --- matching calls to entries
 
-  /** Makes the call. If its stored entry may belong to a slower branch, that branch first gets time to request the entry. */
+  /**
+   * Makes a workflow call from a parallel branch. If the stored result for this name may belong to a slower branch, the
+   * call is delayed so that the other branch can claim the result first.
+   */
   #inBranch<T>(kind: StepKind, name: string, label: string, call: () => Promise<T>): Promise<T> {
     const site = this.#site
     site.enter()
@@ -328,17 +337,22 @@ export class RunSteps {
     return new Promise<void>(resolve => this.#host.setTimer(ms, resolve)).then(() => {
       this.#host.defer(() => this.#attempt.endWork())
       site.resume(stack)
-      // This delay must not count as slow work, which would lengthen the next delay.
+      // Reset the timer that measures the handler's work between calls. The delay is derived from that measurement, so
+      // it would otherwise grow with each replay.
       this.#waits.onResultDelivered()
       return this.hasEnded ? NEVER_SETTLES : call()
     })
   }
 
-  /** Finds the entry of a sleep or wait, and skips entries whose calls were removed. */
+  /**
+   * Finds the stored entry of a sleep or wait and starts the call with it. Entries whose calls a deploy has removed are
+   * skipped, and an ambiguous match blocks the run.
+   */
   #verified<T>(call: ParsedWait, start: (lookup: StepLookup) => Promise<T>): Promise<T> {
     const { kind, name, label, was, added } = call
     const identity = this.#identity
-    // A named wait needs no verification, and a run that is being compensated is never blocked.
+    // Skip the check for code changes if the wait has a `name` option, which identifies it reliably, or if the run is
+    // aborted or compensating.
     const guard = label !== '' || this.#isStopping ? undefined : this.#guard
     return this.#inBranch(kind, name, label, () => {
       const displaced = guard && identity.displaced(call)
@@ -368,7 +382,10 @@ export class RunSteps {
     return this.#order.track(call, start())
   }
 
-  /** A run that is stopping starts no wait. Its arguments are not validated, because a clean-up has lost the open entries. */
+  /**
+   * Returns when a sleep or wait ends, preferring the stored deadline. An aborted or compensating run never waits, so
+   * it gets 0. Computing the deadline could throw there, because the duration may have become negative.
+   */
   #deadlineOf(call: ParsedWait, known: StepEntry | undefined): number {
     return known?.at ?? (this.#isStopping ? 0 : deadlineOf(call, this.#host.now()))
   }
@@ -512,7 +529,10 @@ export class RunSteps {
     if (entries.length > 0) this.#waits.poll()
   }
 
-  /** Hands the run over if the handler has returned while one of its steps was postponed. */
+  /**
+   * Suspends the run if the handler has returned although one of its steps was postponed by a shutdown. Another process
+   * then executes that step.
+   */
   suspendIfPostponed(): boolean {
     return this.#waits.suspendIfPostponed()
   }

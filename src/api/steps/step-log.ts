@@ -37,9 +37,15 @@ export class StepLog {
   #unsent: StepEntry[] = []
   /** The total size of the buffered message bodies. */
   #unsentBytes = 0
-  /** Failed entries whose errors may still fail the attempt. Each maps to the entry's previous state. */
+  /**
+   * Entries whose errors were delivered to the handler but are not known to be caught yet. They are not sent until
+   * then. Each maps to the entry's previous state.
+   */
   #uncaught: Map<StepEntry, StepEntry | undefined> | undefined
-  /** For each error delivered to the handler, its entry and the length of `#callsAfterError` at that time. */
+  /**
+   * Maps each error that the handler received to the step that produced it, and to the index in `#callsAfterError` at
+   * which the calls after that error begin.
+   */
   #errorSources: Map<object, readonly [StepEntry, number]> | undefined
   /** The calls that the handler has made since it received its first error. */
   #callsAfterError: Array<Pick<StepEntry, 'kind' | 'key'>> | undefined
@@ -178,7 +184,10 @@ export class StepLog {
     this.#requiredCommit = this.#lastWrite + 1
   }
 
-  /** After the handler has failed, new calls from parallel branches no longer mean that its errors were caught. */
+  /**
+   * Records that the handler has thrown. A new call normally shows that earlier errors were caught, but from now on it
+   * could come from a parallel branch that is still running.
+   */
   markHandlerFailed(): void {
     this.#hasFailed = true
   }
@@ -243,7 +252,8 @@ export class StepLog {
       else if (entry.kind === 'all') toRepeat.add(entry)
       else {
         toRepeat.delete(entry)
-        // A wait is still open on the owner and keeps its deadline. A step gets a fresh retry budget.
+        // The failure is not stored, so the next attempt repeats the call. A step gets its retry count reset for that.
+        // A wait needs no update, because its stored entry is still open with the original deadline.
         if (entry.kind === 'step' && known !== undefined) this.#unsent.push(withFreshRetries(known))
       }
     }
@@ -338,8 +348,8 @@ export class StepLog {
 }
 
 /**
- * Resets a step's retry budget. `tries` must keep increasing because the higher value wins a merge, so `ms` stores the
- * number of earlier tries.
+ * Returns a step's entry with its retry budget reset. `tries` cannot go back to 0, because the higher value wins when
+ * entries are merged. The field `ms` therefore stores how many tries no longer count.
  */
 function withFreshRetries(entry: StepEntry): StepEntry {
   const tries = entry.tries + 1

@@ -141,6 +141,7 @@ export interface ChildrenOptions extends Pick<SleepOptions, 'name'>, Pick<Deploy
 }
 
 export interface DeployHints {
+  /** The call's previous names. */
   readonly was: readonly string[]
   readonly added: boolean
 }
@@ -164,7 +165,10 @@ export const DEFAULT_STEP_PLAN: StepPlan = {
   added: false,
 }
 
-/** The options that also apply to a stored step. `withLimits` adds the others. */
+/**
+ * Parses the step options that are needed even when a stored result is replayed. `withRetryAndTimeout` adds the options
+ * that matter only when the step executes.
+ */
 export function parseStepOptions<T>(options: StepOptions<T> | undefined): StepPlan {
   if (options === undefined) return DEFAULT_STEP_PLAN
   const checked = checkedCallOptions(options, ['retry', 'timeout', 'undo', 'always', 'was', 'added'])
@@ -179,7 +183,10 @@ export function parseStepOptions<T>(options: StepOptions<T> | undefined): StepPl
   }
 }
 
-/** Validates `retry` and `timeout` of a step that is about to execute. Values computed from the clock may be invalid on replay. */
+/**
+ * Validates and adds the `retry` and `timeout` options of a step that is about to execute. Replayed steps skip this,
+ * because a value such as `deadline - Date.now()` may have become negative.
+ */
 export function withLimits<T>(plan: StepPlan, options: StepOptions<T> | undefined): StepPlan {
   const retry = options?.retry
   const timeout = options?.timeout
@@ -220,7 +227,10 @@ export interface StepsHost {
   readonly scheduledAt: number
   /** The latest progress of this invocation, as JSON. */
   readonly progress: string | undefined
-  /** Whether the run must stop before its next step. `isRequested` is true if the task's owner has asked for that. */
+  /**
+   * Returns whether the run must stop before its next step and continue in another process, as during a shutdown.
+   * `isRequested` is true if the node that owns the task has asked for that.
+   */
   handsOver(isRequested: boolean): boolean
   /** Writes to the logs of the run and of the node. */
   warn(text: string): void

@@ -23,9 +23,12 @@ interface OutcomeSequencerParts {
 
 export class OutcomeSequencer {
   readonly #parts: OutcomeSequencerParts
-  /** Outcomes waiting for the next round. Undefined while the queue is idle. */
+  /**
+   * Outcomes that are waiting to be recorded in the next round: step results, and `others` (sleeps, messages and
+   * errors). Undefined while the queue is idle.
+   */
   #queued: { readonly results: Resume[]; readonly others: Resume[] } | undefined
-  /** The remaining turns of this round, in reverse order. */
+  /** The callers that the current round has yet to resume, one per event-loop turn. The last element goes first. */
   #round: Resume[] = []
   #onAbort: Resume | undefined
 
@@ -48,7 +51,10 @@ export class OutcomeSequencer {
     })
   }
 
-  /** Reserves the next turn of this round. Only the holder of the current turn may call this. */
+  /**
+   * Puts the caller at the front of the queue, so that it can record another outcome in the next event-loop turn. Only
+   * the caller that was just resumed may use this.
+   */
   next(): Promise<void> {
     return new Promise(resume => this.#round.push(resume))
   }

@@ -10,7 +10,7 @@ import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
 import { parseStepKey } from '../../model/task/steps/keys.ts'
 import { FunctionSource, type NamedCall } from './handler-source.ts'
 
-/** Entries of one kind that the same calls may request. */
+/** Stored steps or waits whose names match the same calls in the handler's source code. */
 interface Group {
   readonly kind: StepKind
   /** The matching calls in each analysed function. */
@@ -46,7 +46,10 @@ export class UnreplayedSteps {
     for (const { groups } of this.#analyses.values()) for (const { entries } of groups) entries.delete(entry)
   }
 
-  /** The entries that the new step may have replaced, in sets that shrink as the entries are requested. */
+  /**
+   * Returns the stored entries that a new call may be a renamed version of, because the source shows no later call for
+   * them. The returned sets are live: an entry disappears once it is replayed.
+   */
   replacedBy(kind: StepKind, name: string, sources: readonly string[]): Array<ReadonlySet<StepEntry>> {
     if (this.#entries.size === 0) return []
     const { functions, groups } = this.#analyse(sources)

@@ -12,7 +12,7 @@ import type { WaitCall } from './wait-identity.ts'
 
 export interface ParsedWait extends WaitCall {
   readonly added: boolean
-  /** The parse error, if `length` is undefined. */
+  /** The error from parsing an invalid duration or time. It is thrown only if the call is new, and not on replay. */
   readonly error?: unknown
 }
 

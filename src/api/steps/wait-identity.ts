@@ -1,10 +1,11 @@
 /**
- * Verifies that a stored sleep or wait belongs to the call that finds it. Calls of one name are numbered, so adding or removing a call
- * shifts the later ones onto the wrong entries.
+ * Checks on replay that a stored sleep or wait still belongs to the call that finds it. Unnamed calls are matched by
+ * their order, so a deploy that adds or removes one shifts the later calls onto the wrong entries.
  *
- * A note stores two pieces of evidence for each entry: the requested length, and the result that preceded the call. Neither is proof, because
- * lengths may be computed and steps may be inserted. An entry is skipped if both show that its call is gone. Conflicting evidence holds the
- * run. Entries of earlier releases have no note, and are verified by their order and their end time.
+ * Two pieces of evidence are stored with each entry: the requested duration, and the result that preceded the call.
+ * Neither is proof, because durations may be computed and steps may be inserted. An entry is skipped if both show that
+ * its call was removed. If they conflict, the run is blocked. Entries from earlier releases lack this evidence, and are
+ * checked by their order and end time.
  */
 
 import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
@@ -19,20 +20,28 @@ export interface WaitCall {
   readonly kind: 'sleep' | 'wait'
   readonly name: string
   readonly label: string
+  /** The call's previous names, from its `was` option. */
   readonly was: readonly string[]
   /** The call has the option `name`. */
   readonly isNamed: boolean
   /** How the handler specified the end: a duration as a string or a number, a time, or not at all. */
   readonly form: 'string' | 'number' | 'time' | 'none'
-  /** Milliseconds, or epoch ms for a time. 0 if there is no end. Undefined if the argument is invalid. */
+  /**
+   * The duration in milliseconds, or the end time in epoch ms. 0 for a wait without a timeout. Undefined if the
+   * argument is invalid.
+   */
   readonly length: number | undefined
 }
 
 export type Verdict = 'same' | 'removed' | 'doubtful'
 
 /**
- * The stored evidence about a sleep or wait. `certainty` is 2 if no call so far followed outside I/O or a timer (see
- * call-order.ts), 1 if only this call is known not to have, and otherwise 0.
+ * The evidence stored with a sleep or wait, which lets a replay recognize the call after a code change:
+ * - `length` is the requested duration or end time.
+ * - `predecessor` identifies the last result that the handler had received.
+ * - `certainty` says how reliable the predecessor is. It is 0 if this call followed I/O or a timer outside of steps, 1
+ *   if only earlier calls did, and 2 if none did.
+ * - `expression` is a hash of the argument's source text.
  */
 type Origin = readonly [length: number, predecessor: string, certainty: number, expression?: string]
 
@@ -43,32 +52,47 @@ interface WaitIdentityParts {
   readonly order: CallOrder
   /** The source shows that the duration of the current sleep is a constant. Slow. */
   isConstant(): boolean
-  /** Identifies the source text of the current sleep's argument. Slow once per function. */
+  /** Returns a hash of the source text of the current sleep's argument. The first call for each function is slow. */
   expression(): string
 }
 
-/** Only this many sleeps and waits of a run get a note. A change to a longer loop shows in its first iterations. */
+/**
+ * Only this many sleeps and waits per run are checked for code changes, because each stores extra evidence. A change to
+ * a longer loop already shows in its first iterations.
+ */
 const VERIFIED_MAX = 200
 /** Deadlines this close count as equal, ms. */
 const TOLERANCE_MS = 5000
-/** A step that started later than this after a wait ended may have been inserted by a deploy, ms. */
+/**
+ * A step normally starts right after the preceding wait ends. After a longer gap than this, a later deploy may have
+ * inserted the step, so its stored order is not trusted.
+ */
 const SUCCESSOR_MS = 1000
 const FAILED_PREFIX = '!'
 
 export class WaitIdentity {
   readonly #parts: WaitIdentityParts
   #count = 0
-  /** By call id: the position of its result among those received. The start of the handler has the empty id. */
+  /**
+   * The order in which the handler received each result in this invocation, by call ID. The empty ID stands for the
+   * start of the handler.
+   */
   readonly #receivedAt = new Map([['', 0]])
   #lastNotAdded = ''
   /** Maps each stored result's `order` to its index in the history. */
   readonly #indexes = new Map<number, number>()
   #lastIndex = -1
-  /** By kind and key: finished sleeps and waits that no call has requested yet. */
+  /** The stored, finished sleeps and waits that this replay has not reached yet, by kind and key. */
   readonly #pending = new Set<string>()
-  /** By kind and key: pending entries whose predecessor and successor were received one after the other, with that successor. */
+  /**
+   * Stored sleeps and waits that this replay has jumped over, which suggests that their calls were removed. Each maps
+   * to the stored entry that was replayed next.
+   */
   readonly #bypassed = new Map<string, StepEntry>()
-  /** By kind and name: the entry that answered the latest call, if it differed from that call. */
+  /**
+   * For each name, the stored entry that the latest call was matched to although their duration or position differed. A
+   * later call may turn out to be the entry's real owner.
+   */
   readonly #inexact = new Map<string, { readonly entry: StepEntry; readonly taker: Origin }>()
 
   constructor(parts: WaitIdentityParts) {
@@ -79,7 +103,10 @@ export class WaitIdentity {
     }
   }
 
-  /** Registers any call. Results from the first inserted or repeated call on are no longer stored in the order of the code. */
+  /**
+   * Registers a workflow call during replay. A new or retried call stores its result after those of later calls, so
+   * this records the point from which the stored order no longer reflects the code.
+   */
   recordCall(call: TrackedCall): void {
     const { log } = this.#parts
     if (this.#pending.size === 0) return
@@ -105,7 +132,10 @@ export class WaitIdentity {
     this.#lastIndex = Math.max(this.#lastIndex, index)
   }
 
-  /** Decides whether the entry belongs to the call. */
+  /**
+   * Decides whether a stored sleep or wait belongs to this call ('same'), belongs to a call that a deploy removed
+   * ('removed'), or cannot be attributed ('doubtful').
+   */
   verify(call: WaitCall, entry: StepEntry): Verdict {
     if (this.#count >= VERIFIED_MAX || call.was.length > 0) return 'same'
     const origin = this.#originOf(entry)
@@ -149,7 +179,10 @@ export class WaitIdentity {
     return successor.kind === 'step' && (isRepeated || startedLate) ? 'same' : 'doubtful'
   }
 
-  /** Returns the entry that belongs to this call, if an inserted call has taken it. */
+  /**
+   * Detects that a deploy inserted a sleep or wait before this call, and that the inserted call was matched to this
+   * call's stored entry. Returns that entry, if any.
+   */
   displaced(call: WaitCall): StepEntry | undefined {
     const { order, isConstant } = this.#parts
     const { entry, taker } = this.#inexact.get(seriesId(call)) ?? {}
@@ -181,7 +214,10 @@ export class WaitIdentity {
       this.#inexact.set(seriesId(call), { entry: known, taker: own })
   }
 
-  /** A displaced entry stays with the inserted call that has taken it. */
+  /**
+   * Permanently gives a stored entry to the newly inserted call that was matched to it. Used when the user retries with
+   * `ignoreStepChanges`.
+   */
   reassign(displaced: StepEntry): void {
     const { log } = this.#parts
     for (const { entry, taker } of this.#inexact.values())
@@ -192,19 +228,23 @@ export class WaitIdentity {
     return this.#parts.log.steps.get('begin', skippedNote(entry)) !== undefined
   }
 
-  /** From now on, calls ignore the number of this entry. */
+  /** Records that the call of this stored sleep or wait was removed, so that all later replays skip the entry. */
   skip(entry: Pick<StepEntry, 'kind' | 'key'>): void {
     const { log } = this.#parts
     this.#pending.delete(entryId(entry))
     if (!this.isSkipped(entry)) log.append(noteEntry(log.steps, skippedNote(entry), true))
   }
 
-  /** Predicts whether a later call would hold the run. `next` describes the call at which the replay check has stopped. */
+  /**
+   * Predicts for `carillon check` whether a later sleep or wait would block the run by matching this entry ambiguously.
+   * `next` describes the call at which the check stopped.
+   */
   wouldBeAmbiguous(call: WaitCall, entry: StepEntry, next: 'stored' | 'new' | 'added'): boolean {
     const { order, history } = this.#parts
     if (this.#count >= VERIFIED_MAX || !order.isDeterministic || this.isSkipped(entry)) return false
     if (call.kind === 'sleep' && this.#differs(call, entry)) return false
-    // Stopping the check has superseded the open entries, but they still have no order.
+    // An order of 0 means that the entry is unfinished. Its state cannot show that here, because suspending the replay
+    // marked unreached waits as abandoned.
     if (entry.order === 0)
       return (
         call.kind === 'sleep' &&
@@ -225,19 +265,24 @@ export class WaitIdentity {
     const { host } = this.#parts
     if (length === undefined || (kind === 'wait' && entry.state === 'done')) return false
     const origin = this.#originOf(entry)
-    // No sleep started before its run was due.
+    // Entries from older releases store only the end time. The original duration was at most the time from the run's
+    // due time to that end, so a longer duration must come from another call.
     if (origin === undefined) return form !== 'time' && length > entry.at - host.scheduledAt + TOLERANCE_MS
     const hasSameDeadline = form === 'number' && Math.abs(host.now() + length - entry.at) < TOLERANCE_MS
     return length !== origin[0] && !hasSameDeadline
   }
 
-  /** If the first of two consecutive sleeps is removed, the second one has the position of the first. */
+  /**
+   * Returns whether the stored entry may belong to an adjacent sleep. If a deploy removes the first of two consecutive
+   * sleeps, the second one finds the entry of the first.
+   */
   #mayBeNeighbour({ kind, name, form, length = 0 }: WaitCall, entry: StepEntry): boolean {
     if (kind !== 'sleep') return false
     const { order, isConstant } = this.#parts
     if (entry.state === 'open') {
       const [storedLength = 0, , certainty] = this.#originOf(entry) ?? []
-      // An open `sleepUntil` stores its end as its length. A much smaller length was therefore stored by `sleep`.
+      // Infer which method created the entry. `sleepUntil` stores an epoch timestamp, and `sleep` stores a duration,
+      // which is much smaller.
       const wasDuration = storedLength < entry.at / 2
       const endsLater = !wasDuration || length > storedLength
       if (form !== 'time')
@@ -259,7 +304,10 @@ export class WaitIdentity {
     return predecessor !== resultId(this.#parts.order.last) && predecessor !== this.#lastNotAdded
   }
 
-  /** The latest result comes from a call that was made after this result had been received. Calls that run in parallel do not qualify. */
+  /**
+   * Returns whether the handler has moved past the result `id`, meaning that a call that it made after receiving that
+   * result has also finished. Calls that ran in parallel with `id` do not count.
+   */
   #isAfter(id: string): boolean {
     return (this.#parts.order.last?.madeAfter ?? -1) >= (this.#receivedAt.get(id) ?? Number.POSITIVE_INFINITY)
   }
@@ -269,7 +317,10 @@ export class WaitIdentity {
   }
 }
 
-/** The call was made in an earlier invocation, and is not being repeated. */
+/**
+ * Returns whether the call's stored position reflects the order of the code. That holds if an earlier invocation made
+ * the call and it is not being retried.
+ */
 function isInOrder({ kind, key, known }: TrackedCall): boolean {
   if (known === undefined) return false
   return known.state !== 'open' || kind === 'all' || (known.tries === 0 && originalKeyOf(key) === key)
@@ -279,7 +330,10 @@ function entryId({ kind, key }: { readonly kind: StepKind; readonly key: string 
   return `${kind} ${key}`
 }
 
-/** Unlike the key, this id stays the same when a call is repeated. */
+/**
+ * Returns an ID such as `step charge`. Unlike the entry's key, it stays the same when the call is executed again after
+ * a failure.
+ */
 function callId(call: Pick<StepEntry, 'kind' | 'key'>): string {
   return `${call.kind} ${stepDisplayName(call)}`
 }

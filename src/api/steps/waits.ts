@@ -29,11 +29,15 @@ const SHORT_WAIT_MS = 1000
  * occupies worker slots, and a lower value interrupts slow work between steps.
  */
 const OUTSIDE_WORK_MS = 60_000
-/** Replaces OUTSIDE_WORK_MS while the run is being handed over. A higher value delays the node's shutdown. */
+/**
+ * How long a handler may keep working outside of steps before its run is suspended and moved to another process during
+ * a shutdown. A higher value delays the shutdown.
+ */
 const HAND_OVER_WORK_MS = 250
 /**
- * A run with this many entries lingers for SHORT_WAIT_MS when it awaits messages or children. Each resumption replays
- * all entries, so a stream of messages would otherwise take quadratic time.
+ * A run with at least this many stored entries stays in memory for SHORT_WAIT_MS when it awaits messages or children,
+ * instead of being suspended immediately. Each resumption replays all entries, so a stream of messages would otherwise
+ * take quadratic time.
  */
 const LARGE_RUN_ENTRIES = 256
 /** The maximum delay that setTimeout supports. */
@@ -68,7 +72,10 @@ export class Waits {
   #workTimer: Timer | undefined
   /** When the handler last received a result, in epoch ms. */
   lastResultAt: number
-  /** True if the task's owner is closing and has requested a handover. */
+  /**
+   * True if the node that owns the task is shutting down and has asked for the run to be suspended before its next
+   * step.
+   */
   isHandOverRequested = false
   /** True if a step or a sleep was postponed for the process that takes over the run. */
   #hasPostponed = false
@@ -78,14 +85,18 @@ export class Waits {
     this.lastResultAt = parts.host.now()
   }
 
-  /** No further step may start in this invocation. The clean-up of a cancelled run is exempt, because it has its own time limit. */
+  /**
+   * True if the run must continue in another process, so no further step may start here. The cleanup of a cancelled run
+   * is exempt, because it has its own time limit.
+   */
   get handsOver(): boolean {
     const { host, log } = this.#parts
     return host.handsOver(this.isHandOverRequested) && !isCleanUp(log.steps)
   }
 
   /**
-   * Postpones the step for the next process. Its open entry is already due, so any owner resumes the run immediately.
+   * Leaves a step for the process that resumes the run after this one shuts down. The step is stored as already due, so
+   * the run resumes without delay.
    */
   postpone(step: StepEntry): Promise<never> {
     this.#hasPostponed = true
@@ -138,8 +149,8 @@ export class Waits {
   }
 
   /**
-   * Resolves with the oldest message that has one of these names. The last name is the current one, and the others come
-   * from `was`.
+   * Resolves with the oldest message that has one of these names. The last name is the current one, and the others are
+   * previous names from the `was` option.
    */
   forMessage<T>(names: readonly string[], entry: StepEntry): Promise<T> {
     const { host, log } = this.#parts
@@ -175,7 +186,8 @@ export class Waits {
 
   /** Checks whether any pending wait can settle. */
   poll(): void {
-    // The handler may have received a result in this turn. A wait that ended now could overtake that result in a race.
+    // Leave the check to the poll that is already scheduled. A wait that settled now could beat a result from this same
+    // turn in a `Promise.race`, and replay would pick another winner.
     if (this.#isPollScheduled) return
     const { attempt, history } = this.#parts
     history.afterQueuedResults(() => {
@@ -274,7 +286,10 @@ export class Waits {
     this.#suspendUntil(awaited)
   }
 
-  /** Suspends a blocked run. Only the hold note can wake it. */
+  /**
+   * Suspends a run that is blocked by a code change. Its sleeps and messages no longer wake it. It wakes only through
+   * `note`, the entry that schedules the next check of the code.
+   */
   suspendBlocked(note: StepEntry): void {
     this.#suspendUntil([note])
   }

@@ -93,7 +93,7 @@ export class LeasedRuns implements WorkerCalls {
     timer.cancel()
     for (const leased of leasedRuns) this.#leases.set(leased.lease, { worker, leased })
     const returnUnstarted = (): void => {
-      // Node shutdown also aborts the signal, but the worker may then have received the runs.
+      // Do not requeue the runs if the signal aborted because the node is closing. The worker may have received them.
       if (isCarillonError(signal.reason, 'CLOSED')) return
       for (const { lease } of leasedRuns) this.#finishLease(lease, 'unstarted')
     }

@@ -148,7 +148,8 @@ export class PullWorker {
     }
     this.#runs.add(leased)
     runs.push(leased)
-    // The fetch offered this slot to all of its handlers, so withdraw it from the others.
+    // A fetch request adds its capacity to every handler that it lists. This run has used one unit, so remove that unit
+    // from the other handlers.
     for (const name of new Set(waiting.handlers)) if (name !== run.name) this.#addCapacity(name, -1)
     host.started(run)
     // Defer the response, because more runs may arrive in this event-loop turn.

@@ -31,7 +31,10 @@ import type { Executor, ExecutorHost } from '../handlers/run.ts'
 import { tracingLoaded } from '../handlers/tracing.ts'
 import { Worker, type WorkerOptions } from './worker.ts'
 
-/** A larger window saves messages for fast handlers, but prefetched runs are stuck while a run blocks the thread. */
+/**
+ * Maximum number of runs that the engine may send to this worker ahead of time. More saves messages for fast handlers,
+ * but prefetched runs are stuck while a run blocks the thread.
+ */
 const WINDOW = 256
 /** The limit for engine calls, which a handler makes through `run.assertOwned()`. */
 const CALLS_MAX = 100

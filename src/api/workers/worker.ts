@@ -141,7 +141,8 @@ export class Worker implements LinkUser, ExecutorHost {
         child: (...child) => tasks.child(...child),
         suspend: run => this.ended(run, 'waiting', undefined, true),
         failed: (run, error) => this.ended(run, 'fatal', error, true),
-        // A handover replays the handler, which would repeat the code of an at-most-once run outside its steps.
+        // During a shutdown, workflow runs move to another process between steps. At-most-once runs stay, because
+        // resuming would repeat their code outside of steps. Broadcast runs stay because they target this process.
         handsOver: (run, isRequested) =>
           (this.#handsOver || isRequested) && run.message.isOnce !== true && !this.#isBroadcast(run),
         warn: line => this.onWarning?.(line),
@@ -241,7 +242,7 @@ export class Worker implements LinkUser, ExecutorHost {
     }
   }
 
-  /** Runs start no further step here, and continue in another process. */
+  /** Makes workflow runs stop before their next step, so that they continue in another process. */
   handOverSteps(): void {
     this.#handsOver = true
   }
@@ -264,7 +265,10 @@ export class Worker implements LinkUser, ExecutorHost {
     return [...this.#runs.values()].some(run => run.hasLogged)
   }
 
-  /** Schedules a hello message, after the handlers or the subscription to run events have changed. */
+  /**
+   * Schedules a hello message, which sends the engine this worker's handlers, their capacities and whether it wants run
+   * events.
+   */
   announce(events = this.#wantsEvents): void {
     this.#wantsEvents = events
     this.#helloDue = true
@@ -334,7 +338,8 @@ export class Worker implements LinkUser, ExecutorHost {
 
   ended(run: HandlerRun, kind: OutcomeKind, body: string | undefined, isAsync: boolean): void {
     const { handle, handler: index } = run.message
-    // A suspended handler can still return if it did not await its wait. Ignore that second outcome.
+    // Ignore a second outcome for the same run. It occurs if the run was suspended for a sleep or wait that the handler
+    // did not await, and the handler then returns.
     if (this.#runs.get(handle) !== run) return
     const followUps = run.end()
     const wasInvoked = kind !== 'unstarted' && kind !== 'lost'
@@ -382,7 +387,8 @@ export class Worker implements LinkUser, ExecutorHost {
       worker,
       window: this.#window,
       ...(tellsStarts === true ? { tellsStarts, graceMs } : {}),
-      // A window of 0 tells the engine that the handler exists, even while none of its dedicated workers is alive.
+      // A handler that runs in dedicated threads or processes is listed here with a capacity (window) of 0. The engine
+      // then knows that the handler exists, even while none of those workers is alive.
       handlers: this.#names.map(({ name, handler: { registration, prefetch, isReleased } }) => ({
         name,
         window: isReleased ? 0 : prefetch.window,
@@ -464,8 +470,8 @@ export class Worker implements LinkUser, ExecutorHost {
   }
 
   /**
-   * Returns the runs that exceed the window. They are returned in reverse, because the engine puts each at the front of
-   * its queue.
+   * Gives prefetched runs that exceed the handler's capacity back to the engine. They are sent in reverse, because the
+   * engine puts each at the front of its queue.
    */
   #returnExcess(handler: HandlerState, window: number): void {
     const { waiting } = handler

@@ -14,6 +14,7 @@ const MESSAGE_BYTES = 512 * 1024
 interface PeerMailbox {
   /** The peer's node ID. */
   readonly peer: string
+  /** The name of the peer's mailbox in the database. */
   readonly box: string
   readonly address: string
 }

@@ -46,6 +46,7 @@ interface DatabaseNetworkOptions {
 }
 
 interface Dial {
+  /** True until the first dial of this address has succeeded or been rejected. */
   isSought: boolean
   /** Monotonic time of the next dial. Undefined if the peer's mailbox exists, in which case every poll may dial it. */
   nextAt: number | undefined
@@ -320,7 +321,8 @@ export class DatabaseNetwork implements Network {
 
   #onHello(box: string, hello: DatabaseMessage & { readonly kind: 'hello' | 'welcome' }): void {
     const { connection: number, node: peer, address } = hello
-    // The hellos crossed and ours wins, so the peer will send the welcome.
+    // Both nodes sent a connection request (hello) at the same time. The lower mailbox name wins, and that is ours, so
+    // ignore the peer's request and wait for its response.
     if (this.#hellos.has(box) && this.#table.box < box) return
     const welcome = { kind: 'welcome', connection: number, node: this.self, address: this.#address } as const
     this.#enqueue(box, welcome)

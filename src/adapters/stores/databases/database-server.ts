@@ -96,18 +96,24 @@ export class SharedServer<Server extends { close(): Promise<void> | void }> {
 
 /** Interval between checks of in-flight statements. */
 const CHECK_INTERVAL_MS = 500
-/** How long a statement may go unanswered before the server is probed. */
+/** How long a statement may go unanswered before a test query (a probe) checks whether the server is alive. */
 const PROBE_AFTER_MS = 1000
 /** Minimum interval between probes. */
 const PROBE_INTERVAL_MS = 1000
-/** A shorter probe timeout would mistake slow servers for dead ones. A longer one would delay errors. */
+/**
+ * How long to wait for a liveness probe. A shorter timeout would mistake slow servers for dead ones, and a longer one
+ * would delay errors.
+ */
 const PROBE_TIMEOUT_MS = 3000
 /** How long a statement may go unanswered on a responsive server before its connection counts as lost. */
 const CONNECTION_LOST_MS = 2000
 /** Assumed minimum throughput, which extends the timeout of large statements. */
 const BYTES_PER_MS = 1000
 const TIMEOUT_MS_MAX = 20_000
-/** A timeout grows if it expired less than this time, plus twice its own length, ago. */
+/**
+ * Determines when timeouts count as repeated. If the last timeout expired within this time plus twice its length, the
+ * next timeout is doubled.
+ */
 const REPEAT_WINDOW_MS = 5000
 
 interface Statement<Connection> {
@@ -135,7 +141,10 @@ interface StallDetectorParts<Connection> {
    * dead too.
    */
   readonly onAbandoned: (since: number) => void
-  /** Extra time for each statement, for backends whose probe cannot see all work in progress. */
+  /**
+   * Extra time before an unanswered statement is abandoned. Backends set this if their liveness probe cannot see all
+   * work in progress.
+   */
   readonly patienceMs?: number
 }
 

@@ -44,7 +44,10 @@ export type Connect = () => Promise<Database>
 export interface SlotContext {
   readonly lease: Lease
   readonly options: DatabaseStoreOptions
-  /** Repeats a read until its mark shows that it reflects all of this holder's writes (see recent-writes.ts). */
+  /**
+   * Repeats a read until it reflects all of this node's writes. Each read returns `mark`, the ID of the last write that
+   * the server has (see recent-writes.ts).
+   */
   readonly read: <T>(read: () => Promise<{ readonly mark: string; readonly found: T }>) => Promise<T>
 }
 
@@ -52,11 +55,11 @@ export interface SlotContext {
 export type Outcome = 'done' | 'more'
 
 /**
- * Reads and writes the entries of a held slot. Statements run sequentially. Each applies only if the epoch matches and
- * the previous write is present.
+ * Reads and writes the entries of the slot that this node holds. Writes run sequentially. Each applies only if no other
+ * node has taken the slot and the server still has the previous write.
  */
 export interface SlotEntries<S extends Statement = Statement> {
-  /** The mark of the last write at the time when the slot was acquired. */
+  /** The ID (mark) of the slot's last write at the time when this node acquired the slot. */
   readonly base: string
   /** Time after which the server has synced a write without being asked. */
   readonly syncedMs?: number | undefined
@@ -67,10 +70,11 @@ export interface SlotEntries<S extends Statement = Statement> {
   execute(step: SequencedWrite<S>): Promise<Outcome | undefined>
   /** Executes and syncs the statements. Returns false if a previous write is missing or the epoch has changed. */
   executeAll(steps: readonly SequencedWrite<S>[]): Promise<boolean>
+  /** Reads the ID of the last write that the server has. */
   mark(): Promise<string>
   /**
-   * Blocks statements from earlier epochs, for backends where raising the epoch is not enough. Resolves to the last
-   * write's mark.
+   * Prevents delayed statements that were sent under earlier lease epochs from applying, and resolves to the ID of the
+   * last write. Backends omit this if raising the epoch already blocks those statements.
    */
   fence?(): Promise<string>
   values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>>

@@ -45,7 +45,8 @@ export async function readRedis(url: string, use: Use<RedisReader>): Promise<voi
       return [...found]
     }
     const isShard = async (): Promise<boolean> => {
-      // An account or a hosted server may forbid any of these commands. A cluster also reveals itself by rejecting keys of different slots.
+      // Try three ways to detect Redis Cluster, because the account may be denied any of them: CLUSTER NODES, HELLO,
+      // and a multi-key command that a cluster rejects.
       const reply = (...words: string[]): Promise<string> =>
         client.sendCommand(words).then(value => JSON.stringify(value), String)
       const nodes = await reply('CLUSTER', 'NODES')

@@ -18,7 +18,8 @@ import type { DatabaseSlots, KnownSlot } from './slots.ts'
 /** A longer gap between renewals indicates a database outage, which may have affected other nodes too. */
 const OUTAGE_GAP_MS = 2500
 /**
- * After startup or an outage, other nodes get time to reconnect. That time equals the outage, clamped to these bounds.
+ * After startup or a database outage, other nodes get a grace period to reconnect before their expired leases count. It
+ * is as long as the outage, clamped to these bounds.
  */
 const STEADY_MS_MIN = 3000
 const STEADY_MS_MAX = 15_000
@@ -39,9 +40,15 @@ export class Lease {
   #lostError: CarillonError | undefined
   #isReleased = false
   #renewedAt = performance.now()
-  /** The time by which every other live holder should have renewed its lease. */
+  /**
+   * The end of the grace period after startup or a database outage. By then, every other live node should have renewed
+   * its lease.
+   */
   #steadyFrom = this.#renewedAt + STEADY_MS_MIN
-  /** Called after each renewal with the mark of the server's last write, if the renewal returned it. */
+  /**
+   * Called after each lease renewal. `mark` is the ID of the last write that the server has, if the renewal returned
+   * it.
+   */
   renewed: (mark?: string) => Promise<void> = async () => undefined
   /** Callbacks that receive all slots after each renewal. */
   readonly watchers = new Set<SlotsWatcher>()
@@ -193,19 +200,24 @@ interface LeasedWritesParts<S extends Statement, Result> {
   readonly name: string
   readonly lease: Pick<Lease, 'raiseEpoch' | 'renewed'>
   readonly recent: RecentWrites<S>
-  /** The mark of the last write that the server has. */
+  /** Reads the ID (mark) of the last write that the server has. */
   readonly mark: () => Promise<string>
-  /** Replaces `mark` after an epoch change, for backends that need an extra step to block earlier statements. */
+  /**
+   * Blocks delayed statements from earlier lease epochs and returns the ID of the server's last write. If a backend
+   * omits this, `mark` is called instead.
+   */
   readonly fence?: (() => Promise<string>) | undefined
   /** Executes a write. Returns undefined without writing if the previous write is missing or the epoch has changed. */
   readonly write: (step: SequencedWrite<S>) => Promise<Result | undefined>
   /** Executes and syncs the writes in order. Returns false if a previous write is missing or the epoch has changed. */
   readonly writeAll: (steps: readonly SequencedWrite<S>[]) => Promise<boolean>
+  /** Logs a warning for the operator. */
   readonly tell: (line: string) => void
 }
 
 /**
- * Maximum attempts to restore writes. An attempt fails if a delayed statement intervenes, and at most one is in flight.
+ * Maximum attempts to replay writes that the database has lost. An attempt fails if a delayed statement is applied in
+ * the meantime, which is rare because only one statement is in flight at a time.
  */
 const RESTORE_ATTEMPTS_MAX = 5
 
@@ -272,7 +284,7 @@ export class LeasedWrites<S extends Statement, Result> {
       const restores = this.#restores
       const found = await read()
       if (recent.numberOf(found.mark) >= written) return found
-      // One restore is enough for all concurrent reads.
+      // The server is missing writes, so replay them, unless a concurrent read has already done so.
       await this.enqueue(async () => restores === this.#restores && this.#restore())
     }
   }
@@ -326,10 +338,12 @@ export class LeasedWrites<S extends Statement, Result> {
     if (this.#failure !== undefined || this.#isVerifying) return
     this.#isVerifying = true
     try {
-      // The renewal's mark may predate a recent write, so read the mark again before restoring anything.
+      // The renewal did not confirm that the server has this node's latest write. Its response may just be outdated, so
+      // check again. `read` replays the writes if they are really missing.
       if (seen === undefined || recent.numberOf(seen) < recent.written)
         await this.read(async () => ({ mark: await mark() }))
-      // Trim only after the check, because a database failover can outlast the retention time.
+      // Discard old writes from the replay buffer only after confirming that the server has them. A database failover
+      // can take longer than their retention time.
       recent.trim()
     } catch (error) {
       // The next write reports the error if it persists.

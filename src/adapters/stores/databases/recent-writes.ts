@@ -16,7 +16,9 @@ export interface Statement {
 export interface SequencedWrite<S extends Statement> {
   readonly statement: S
   readonly number: number
+  /** The write's ID: the holder's token and the sequence number. */
   readonly mark: string
+  /** The ID of the previous write, which the server must have for this write to apply. */
   readonly before: string
   /** Whether to sync. This can be forced even if the caller did not request it. */
   readonly sync: boolean
@@ -32,7 +34,7 @@ const WRITE_OVERHEAD_BYTES = 500
 
 export class RecentWrites<S extends Statement> {
   readonly #holder: string
-  /** The server's mark before this holder's first write. */
+  /** The ID (mark) of the last write that the server had when this node acquired the slot. */
   readonly #base: string
   /** Time after which the server has synced a write without being asked. */
   readonly #syncedMs: number
@@ -110,13 +112,16 @@ export class RecentWrites<S extends Statement> {
     this.#unsyncedBytes -= bytes
   }
 
-  /** Returns a mark's sequence number, or -1 if the mark belongs to another holder. */
+  /** Returns the sequence number in a write ID such as `<holder token> 42`, or -1 if another holder made the write. */
   numberOf(mark: string): number {
     if (mark === this.#base) return 0
     return mark.startsWith(`${this.#holder} `) ? Number(mark.slice(this.#holder.length + 1)) : -1
   }
 
-  /** Returns the writes that a server with this mark is missing, or undefined if some were already discarded. */
+  /**
+   * Given the ID of the server's last write, returns the later writes, which must be replayed. Returns undefined if
+   * some of them are no longer retained.
+   */
   missingAfter(mark: string): readonly SequencedWrite<S>[] | undefined {
     const from = this.numberOf(mark)
     if (from < this.#discardedThrough) return undefined

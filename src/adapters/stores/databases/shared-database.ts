@@ -12,8 +12,8 @@ import { type DatabaseSlots, type HeldSlot, hasHolderExited, type KnownSlot } fr
 export const SLOTS_MAX = 1000
 const ADMISSION_POLL_MS = 25
 /**
- * How long startup waits for admission to the mesh. If the last member dies after this wait, the next start must take
- * over its slot.
+ * How long a starting node waits for an existing member to admit it to the mesh. Startup then continues anyway. If the
+ * last member dies later without admitting it, the next node to start takes over that member's slot.
  */
 const ADMISSION_TIMEOUT_MS = 10_000
 /** Minimum interval between queries for nodes that are waiting for bootstrap. */

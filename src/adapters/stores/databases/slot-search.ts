@@ -23,7 +23,10 @@ import type { DatabaseSlots, HeldSlot, KnownSlot } from './slots.ts'
 const RETRY_MS = 100
 /** Poll faster during a handover, because calls for the slot's tasks wait while it has no engine. */
 const HANDOVER_RETRY_MS = 20
-/** How often a waiting node refreshes its announcement, which would otherwise expire. */
+/**
+ * How often a node that is waiting for the mesh to bootstrap records this in the database. The record expires unless it
+ * is refreshed.
+ */
 const ANNOUNCE_WAIT_INTERVAL_MS = 1000
 /** Delay before warning that there is no mesh. A normal bootstrap takes less time. */
 const WARN_AFTER_MS = 10_000

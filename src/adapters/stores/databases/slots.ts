@@ -50,9 +50,9 @@ export interface KnownSlot {
 
 /** State that is returned with a lease renewal, so that an idle node needs no other queries. */
 export interface Renewal {
-  /** The mark of the slot's last write (see recent-writes.ts), or undefined if reading it needs a separate query. */
+  /** The ID of the slot's last write (see recent-writes.ts), or undefined if reading it needs a separate query. */
   readonly mark: string | undefined
-  /** The same listing as `all`, if it was requested. */
+  /** All slots that were ever acquired, if the caller requested them with the renewal. */
   readonly slots: readonly KnownSlot[] | undefined
 }
 
@@ -61,6 +61,7 @@ export interface SlotClaim {
   readonly holder: SlotHolder
   /** The epoch of a holder that may be replaced before its lease expires, or '0' for none. */
   readonly dead: string
+  /** True if the claiming node is a mesh member, and false if it is standalone. */
   readonly asMesh: boolean
 }
 

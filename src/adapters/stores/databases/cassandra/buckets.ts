@@ -22,7 +22,8 @@ export interface BucketSizes {
   /** Maximum deletions in a bucket's lifetime. Cassandra warns when a read scans 1,000 tombstones. */
   readonly deletions: number
   /**
-   * Maximum size of a write's in-place changes, which must fit into one intent row. Further buckets are copied instead.
+   * Maximum bytes that one write may change in existing buckets. These changes must fit into one write-ahead row (the
+   * intent). Buckets beyond the limit are rewritten to new partitions instead.
    */
   readonly intentBytes: number
 }
@@ -31,7 +32,7 @@ export const BUCKET_SIZES: BucketSizes = { weight: 1024, deletions: 900, intentB
 
 /** Maximum number of buckets cleared in one step. */
 const CLEARED_MAX = 1000
-/** Encoding overhead of one operation in an intent. */
+/** The bytes that each operation adds to the write-ahead row, besides its key and value. */
 const OP_BYTES = 8
 
 export interface BucketPlan {
@@ -153,7 +154,8 @@ export class BucketPlanner {
     const ids = this.#directory.freeIds()
     for (const run of this.#adjacentGroups()) this.#splitIntoBuckets(run, ids)
     for (const { bucket } of this.#copies) if (bucket !== undefined) plan.dropped.push(bucket)
-    // A sealed bucket's row count is unknown, so make its first deletion trigger a copy.
+    // A sealed bucket is a full bucket that was left in place, and its row count is unknown. Give it no deletion
+    // budget, so that the first deletion rewrites it, or drops it if it is empty.
     for (const bucket of this.#sealed) plan.set.push({ ...bucket, deletions: 0 })
     for (const [bucket, ops] of this.#ops) {
       plan.inPlace.set(bucket.id, ops)
@@ -192,8 +194,8 @@ export class BucketPlanner {
         id,
         from: new Uint8Array(start === 0 ? (run[0] as Copy).from : (entries[start] as Entry)[0]),
         room: Math.floor(weight * (2 + spread)),
-        // Exhaust the budget before the bucket can become empty, so that it gets dropped. The last bucket of a key
-        // prefix may stay empty, because it receives new keys.
+        // Allow fewer deletions than the bucket has rows. Deleting its last row then forces a rewrite, which drops the
+        // empty bucket. The last bucket of a key prefix is exempt, because it receives new keys.
         deletions:
           isLast && end === entries.length ? deletionBudget : Math.min(deletionBudget, end - start - 1),
       })

@@ -18,7 +18,10 @@ export interface Statement {
   readonly params: readonly Value[]
 }
 
-/** Shorter than a lease, but longer than Cassandra's own 2 s write timeout, which gives a more specific error. */
+/**
+ * How long to wait for a statement's response. It is shorter than a slot's lease, but longer than Cassandra's own 2 s
+ * write timeout, which gives a more specific error.
+ */
 const RESPONSE_TIMEOUT_MS = 4500
 /** Assumed minimum throughput. It extends the timeout, so that large writes can finish on a slow link. */
 const BYTES_PER_MS = 500

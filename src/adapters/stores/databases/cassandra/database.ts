@@ -18,7 +18,10 @@ import { parseCassandraUrl } from './url.ts'
 
 /** Number of leases read per query. Each lease has its own partition, so that conditional writes do not contend. */
 const LEASE_PAGE_SIZE = 4
-/** A mark that matches no write. It makes the caller raise the epoch and fence the slot again. */
+/**
+ * A mark is the ID of a slot's last write. This value matches no write, so the caller assumes that its state is stale
+ * and recovers under a new epoch.
+ */
 const NO_MARK = '?'
 /** Time by which a write is on disk with `commitlog_sync: periodic`, which syncs every 10 s. */
 const SYNCED_MS = 15_000
@@ -136,7 +139,10 @@ class CassandraEntries implements SlotEntries<Change> {
     return { range, bytes: gte.length + lt.length, sync: this.syncedMs === undefined }
   }
 
-  /** There is no need to check the previous mark, because a lost write ends the FencedEntries term. */
+  /**
+   * Applies one write or clear. Unlike other backends, this does not check that the previous write is still stored,
+   * because FencedEntries stops accepting writes once a write may have been lost.
+   */
   async execute({ statement, mark }: SequencedWrite<Change>): Promise<Outcome | undefined> {
     this.#holding.lease.check()
     if ('ops' in statement) return (await this.#entries.write(statement.ops, mark)) ? 'done' : undefined

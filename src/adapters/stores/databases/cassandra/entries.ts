@@ -26,8 +26,9 @@ import { type Bucket, DIRECTORY_PARTITION, Directory } from './directory.ts'
 import type { Partitions } from './partitions.ts'
 
 /**
- * The partition that holds the next three keys. The intent repeats the mark, because read repair can copy one row to a
- * replica without the other.
+ * The partition that holds the newest holder's epoch (fence), the ID of the last write (mark) and that write's
+ * write-ahead record (intent). The intent repeats the ID, because Cassandra's read repair can copy one row to a replica
+ * without the other.
  */
 const HEAD_PARTITION = -1
 const FENCE = fromLatin1('fence')
@@ -44,27 +45,36 @@ const SEQUENCE_BITS = 40n
 const INTENT_VERSION = 1
 
 interface Intent {
+  /** The ID of the write. */
   readonly mark: string
   /** Operations by partition. An empty list drops the partition. */
   readonly parts: ReadonlyMap<number, readonly StoreOp[]>
 }
 
 /**
- * The result of a read, with the mark of the last write. Undefined means that the read is invalid and the holder must
- * call `begin` with a new epoch.
+ * The result of a read, with the ID (`mark`) of the last write. It is undefined if the data may be stale, in which case
+ * the slot's holder must call `begin` with a new epoch.
  */
 export type FencedRead<T> = { readonly mark: string; readonly found: T } | undefined
 
 interface Term {
   readonly epoch: string
+  /** The number of server outages when this epoch began. A later outage may have lost writes. */
   readonly losses: number
   readonly directory: Directory
+  /** The Cassandra timestamp of the latest write. */
   stamp: bigint
-  /** Set during a write and left set if it fails, because its intent may or may not have been stored. */
+  /**
+   * Blocks further writes in this epoch. It is set during each write and stays set after a failure, because the write
+   * may or may not have been stored.
+   */
   isOver: boolean
 }
 
-/** Calls to `begin`, `write` and `clear` must be sequential. Reads may be called at any time. */
+/**
+ * Reads and writes one slot's entries, and stops doing so once another node has taken over the slot. Calls to `begin`,
+ * `write` and `clear` must be sequential. Reads may be called at any time.
+ */
 export class FencedEntries {
   readonly #partitions: Partitions
   readonly #sizes: BucketSizes
@@ -79,8 +89,9 @@ export class FencedEntries {
   }
 
   /**
-   * Fences out earlier epochs and resolves to the mark of the last write. Resolves to undefined if this epoch or a
-   * later one has already set the fence. Call this only once per epoch, even if it fails.
+   * Starts writing under a new lease epoch, which blocks the slot's earlier holders. Resolves to the ID of the last
+   * write, or to undefined if this epoch or a later one has already begun. Call this only once per epoch, even if it
+   * fails.
    */
   begin(epoch: string): Promise<string | undefined> {
     return this.#runExclusive(async () => {
@@ -88,7 +99,8 @@ export class FencedEntries {
       const { losses } = partitions
       this.#term = undefined
       const stamp = BigInt(epoch) << SEQUENCE_BITS
-      // If the lease was rolled back, reusing its epoch would reuse timestamps.
+      // Reject an epoch that was already used, which can happen after the database has lost recent lease updates. Write
+      // timestamps derive from the epoch and must never repeat.
       const [fence] = await valuesOf(partitions, HEAD_PARTITION, [FENCE])
       if (fence !== undefined && BigInt(toLatin1(fence)) >= BigInt(epoch)) return undefined
       await partitions.change(HEAD_PARTITION, [{ type: 'put', key: FENCE, value: fromLatin1(epoch) }], stamp)
@@ -104,8 +116,8 @@ export class FencedEntries {
   }
 
   /**
-   * Writes a batch, whose buffers must never be modified. After false or a rejection, the outcome is unknown until the
-   * next `begin` returns the mark.
+   * Writes a batch atomically under the write ID `mark`. The batch's buffers must never be modified. If this returns
+   * false or rejects, the next `begin` reveals whether the write was stored.
    */
   async write(ops: readonly StoreOp[], mark: string): Promise<boolean> {
     const mirrored = MIRRORED_KEYS.flatMap(key => ops.findLast(op => Buffer.compare(op.key, key) === 0) ?? [])
@@ -196,7 +208,7 @@ export class FencedEntries {
     return (await this.#markUnder(epoch)) !== undefined
   }
 
-  /** Returns the mark of the last write, or undefined if the fence has another epoch. */
+  /** Returns the ID of the last write, or undefined if the slot no longer belongs to this lease epoch. */
   async #markUnder(epoch: string): Promise<string | undefined> {
     const [fence, mark] = (await valuesOf(this.#partitions, HEAD_PARTITION, [FENCE, MARK])).map(
       value => value && toLatin1(value),
@@ -212,7 +224,10 @@ export class FencedEntries {
     )
   }
 
-  /** Checks the fence after reading, because a newer holder may have dropped buckets and reused their IDs. */
+  /**
+   * Runs a read and then verifies that this node still holds the slot. A newer holder may have dropped buckets and
+   * reused their IDs, which would make the result wrong.
+   */
   async #read<T>(read: (directory: Directory) => Promise<T>): Promise<FencedRead<T>> {
     while (this.#changing !== undefined) await this.#changing
     const term = this.#term
@@ -271,8 +286,9 @@ function byKeys(entries: readonly Entry[], keys: readonly Uint8Array[]): Array<U
 }
 
 /**
- * Encodes a u8 version and the mark. Each partition follows with its number (relative to MIRROR_PARTITION) and its
- * operation count. Each operation is a u8 put flag, the key and, for a put, the value.
+ * Encodes the write-ahead record of one write. It starts with a u8 version and the write's ID. Each partition follows
+ * with its number (relative to MIRROR_PARTITION) and its operation count. Each operation is a u8 put flag, the key and,
+ * for a put, the value.
  */
 function encodeIntent({ mark, parts }: Intent): Uint8Array {
   const out = new ByteWriter()

@@ -13,8 +13,8 @@ import { Cluster } from './cluster.ts'
 import type { CassandraUrl } from './url.ts'
 
 /**
- * Conditional writes and explicitly timestamped writes use separate tables, because their timestamps are not
- * comparable.
+ * The definitions of Carillon's tables. Conditional writes and explicitly timestamped writes use separate tables,
+ * because their timestamps are not comparable.
  */
 const TABLES = {
   carillon_records: '(kind text, id int, version text, body blob, primary key ((kind, id))) with',
@@ -47,7 +47,8 @@ export async function openKeyspace(url: CassandraUrl): Promise<Keyspace> {
   }
   const cluster = await Cluster.connect(url, datacenter)
   try {
-    // This check needs the second client, which is connected to every server.
+    // Check the server settings here, because this client is connected to every server and the discovery client was
+    // not.
     const syncs = await checkServerSettings(cluster, datacenter)
     await checkQuorum(cluster, url.isLocal ? `datacenter=${datacenter}` : 'consistency=quorum')
     const [local] = await cluster.setUp<{ cluster_name: string }>('select cluster_name from system.local')

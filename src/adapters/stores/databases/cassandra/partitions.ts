@@ -153,7 +153,7 @@ export class CassandraPartitions implements Partitions {
     const all = [value as Buffer]
     for (let chunk = 1; chunk < pieces; chunk++) {
       const [row] = await this.#rows({ query, params: [this.#slot, partition, chunk, key] })
-      // A later holder of the slot has dropped the partition.
+      // A missing chunk means that another node has taken over the slot and dropped the partition during this read.
       if (!row?.value)
         throw new CarillonError(
           'STORE_UNREACHABLE',

@@ -68,7 +68,7 @@ function tlsOf(parameters: URLSearchParams): ConnectionOptions | undefined {
     throw invalid(
       'sslmode=verify-ca needs sslrootcert. Without it, any certificate from a public authority would be accepted',
     )
-  // The driver's own default accepts any certificate.
+  // Verify the server's certificate. By default, the driver would accept any certificate.
   const tls: ConnectionOptions = { rejectUnauthorized: true }
   if (mode === 'verify-ca') tls.checkServerIdentity = () => undefined
   for (const [name, option] of files) {

@@ -145,7 +145,8 @@ export class Cluster {
       const response = new Message(await connection.call('Auth/Authenticate', request, undefined, timeoutMs))
       return new TextDecoder().decode(response.bytes(2))
     } catch (error) {
-      // Credentials are often deployed before authentication is enabled.
+      // If the server has authentication disabled, continue without a token. Operators often deploy credentials before
+      // they enable it.
       if (/authentication is not enabled/.test((error as Error).message)) return undefined
       throw error
     }

@@ -116,7 +116,8 @@ class EtcdDriver implements RecordDriver {
   }
 
   async apply(slot: number, parts: readonly EntryOp[]): Promise<void> {
-    // Do not nest transactions here. etcd's quota check sees only top-level puts, and this call writes no head record.
+    // Send flat transactions here. etcd checks its storage quota only for top-level puts, so nested transactions would
+    // bypass the quota.
     for (const some of chunks(parts, OPERATIONS_MAX))
       await this.#cluster.call(
         'KV/Txn',
@@ -234,7 +235,10 @@ class EtcdDriver implements RecordDriver {
   }
 }
 
-/** For a put, `second` is the value. For a delete, it is the end of the range, or empty to delete one key. */
+/**
+ * Builds one operation of a transaction. For a put, `second` is the value. For a delete, it is the end of the range, or
+ * empty to delete one key.
+ */
 function operation(type: 'put' | 'delete', key: string | Uint8Array, second: string | Uint8Array): Field {
   const request: Field[] = [
     [1, key],

@@ -29,8 +29,8 @@ const TRANSACTION = {
   readPreference: 'primary',
 } as const
 /**
- * A head update that takes this long may be blocked by a lock. A shorter time causes needless checks on a slow server,
- * and a longer time delays takeover.
+ * How long an update of a slot's head record may wait before the previous holder's session is killed to release its
+ * lock. A shorter time causes needless checks on a slow server, and a longer time delays takeover.
  */
 const LOCKED_MS = 200
 /** The retry limit and delay for a transaction that hits a write conflict. */
@@ -64,10 +64,13 @@ export async function connect(url: string): Promise<RecordDriver> {
 class MongoDriver implements RecordDriver {
   /** MongoDB limits a command to 16 MB, and hex encoding doubles the size of keys. */
   readonly limits = { valueBytes: 4 * 1024 * 1024, bytes: 6 * 1024 * 1024, parts: 10_000 }
-  /** Range deletes are unbounded, but a transaction must fit into the server's cache. */
+  /**
+   * Ranges are deleted key by key, because one large range deletion could make a transaction too big for the server's
+   * cache.
+   */
   readonly clearsRanges = false
   readonly #server: Server
-  /** Idle sessions by client and slot. Each is the session that the slot's head record names. */
+  /** The MongoDB session for each slot's transactions, cached between writes, by client and slot number. */
   readonly #sessions = new WeakMap<MongoHandles, Map<number, ClientSession>>()
 
   constructor(server: Server) {
@@ -174,8 +177,9 @@ class MongoDriver implements RecordDriver {
   }
 
   /**
-   * Swaps a head record. After a failure, the caller first swaps without entry changes, which records the new session
-   * before any transaction uses it.
+   * Updates a slot's head record with compare-and-set, together with any entry changes. The head stores the ID of the
+   * writing session before that session starts a transaction, so that the next holder can kill the session if it
+   * blocks.
    */
   async #swapHead(connected: MongoHandles, change: Change): Promise<boolean> {
     const slot = change.name.id
@@ -187,7 +191,8 @@ class MongoDriver implements RecordDriver {
     let isSet = false
     try {
       const update = updateOf(change, { session: session.id })
-      // After a reconnect, the head still names a session of the old client.
+      // Store the new session's ID in the slot's head record before starting a transaction. After a reconnect, the
+      // record still names the old session.
       if (change.parts.length > 0 && cached === undefined && change.before !== undefined)
         await recordSession(connected, change, session)
       isSet = await (change.parts.length === 0
@@ -258,7 +263,10 @@ function updateRecord(
   return write(connected, { update: connected.collection.collectionName, updates: [update], writeConcern })
 }
 
-/** Leaves the transaction open unless it resolves to true. */
+/**
+ * Runs the commands in a transaction and retries on write conflicts. On a version mismatch (false) or an error, the
+ * transaction stays open, so the caller must end the session.
+ */
 async function runTransaction(
   connected: MongoHandles,
   session: ClientSession,

@@ -32,7 +32,10 @@ const DEFAULTS = {
   maxPoolSize: 16,
   maxIdleTimeMS: 60_000,
 }
-/** These override the URL, which is often the application's own and tuned for the application's pool and documents. */
+/**
+ * Client options that override the URL. The URL is often shared with the application and tuned for its own pool and
+ * documents.
+ */
 const FIXED = {
   minPoolSize: 0,
   raw: false,
@@ -41,7 +44,10 @@ const FIXED = {
   promoteLongs: true,
   useBigInt64: false,
 } satisfies MongoClientOptions
-/** A write that waits for a lock must leave connections free to renew the lease and to end the session that holds the lock. */
+/**
+ * The minimum connection pool size. While a write waits for a lock, other connections are needed to renew the lease and
+ * to kill the session that holds the lock.
+ */
 const POOL_SIZE_MIN = 4
 /** Timeout for closing, so that an unresponsive server cannot block shutdown. */
 const CLOSE_MS = 1000

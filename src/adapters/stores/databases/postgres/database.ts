@@ -44,7 +44,10 @@ const QUERY_PREFIX_LENGTH = 900
 const SESSIONS = `select pid, state = 'active' and wait_event_type is distinct from 'Client', left(query, ${QUERY_PREFIX_LENGTH}),
     extract(epoch from clock_timestamp() - query_start) * 1000
   from pg_stat_activity where usename = session_user`
-/** A statement with the same text counts as a different statement if it started this much later. */
+/**
+ * Used to find a statement in pg_stat_activity by its text. A row that started more than this long after the statement
+ * was sent belongs to another statement.
+ */
 const START_TOLERANCE_MS = 500
 
 /** An in-flight statement. */
@@ -97,7 +100,7 @@ export class Database {
         try {
           const probedAt = performance.now()
           const rows = await this.#sessions(timeoutMs)
-          // A statement that was queued for its connection may have only just started.
+          // Treat a statement as running if the server lists it, or if it was sent too recently to be listed.
           return new Set(
             late.filter(each => probedAt - each.since < CONTROL_TIMEOUT_MS || isWorking(each, rows)),
           )
@@ -276,8 +279,8 @@ export class Database {
 
   async #listenAt(client: pg.Client): Promise<void> {
     client.on('notification', ({ channel }) => {
-      // A notification during a statement proves nothing, because a pooler may have assigned the listening session by
-      // chance.
+      // Trust LISTEN only if a notification arrives while the connection is idle. A transaction pooler drops those, but
+      // may by chance deliver one during a statement.
       this.isNotifying ||= !this.#control.isBusy
       this.#channels.get(channel)?.()
     })
@@ -348,7 +351,7 @@ export function byteaArray(items: readonly Uint8Array[]): Buffer {
   return out
 }
 
-/** data_corrupted, index_corrupted */
+/** The SQLSTATE codes data_corrupted and index_corrupted. */
 const CORRUPT = new Set(['XX001', 'XX002'])
 const DISK_FULL = '53100'
 const TOO_MANY_CONNECTIONS = '53300'

@@ -32,14 +32,14 @@ const BATCH_KEYS_MAX = 20_000
 /** Maximum keys deleted per statement. */
 const CLEARED_MAX = 10_000
 
-/** The empty key stores the mark of the last write. Real keys are never empty. */
+/** The row with the empty key stores the ID (mark) of the slot's last write. Real keys are never empty. */
 const NO_KEY = new Uint8Array(0)
 const MARK_KEY = `''::bytea`
 
 const SYNC = `case current_setting('synchronous_commit') when 'off' then 'on' else current_setting('synchronous_commit') end`
 /**
- * A CTE that returns a row only if the epoch is $2 and the last mark is $3. The new mark is $4 (see
- * adapters/stores/databases/recent-writes.ts).
+ * Builds the CTE that guards every write. It returns a row only if the slot's lease epoch is $2 and the ID of its last
+ * write is $3. The ID of the new write is $4 (see adapters/stores/databases/recent-writes.ts).
  */
 const fenceCte = (sync: boolean): string =>
   `with mine as materialized (
@@ -56,7 +56,7 @@ const REPLACE = 'on conflict (place, key) do update set value = excluded.value'
 /** The write statements, by operation and sync mode. Each returns a row only if it was applied. */
 const STATEMENTS = {
   nothing: bySyncMode(sync => `${advanceMarkCte(sync)} select 1 from next`),
-  // A single put is the most common write, so it updates the mark in the same INSERT.
+  // A single put is the most common write, so one INSERT stores both the entry and the ID of the write.
   put: bySyncMode(
     sync => `${fenceCte(sync)} ${PUT} select $1, key, value
       from mine, (values (${MARK_KEY}, $4::bytea), ($5, $6)) as given (key, value) ${REPLACE} returning 1`,
@@ -88,7 +88,10 @@ interface KeysPage extends KeyRange {
   readonly max: number
 }
 
-/** Creates the mark's row if it is missing, as in a new slot or after a rollback, and returns the mark. */
+/**
+ * Returns the ID of the slot's last write. Creates that row first if it is missing, as in a new slot or after a
+ * rollback.
+ */
 const ENSURE_MARK = `${PUT} values ($1, ${MARK_KEY}, '') on conflict (place, key) do update set value = entries.value returning null, value`
 
 export function postgresDatabase(url: string): Connect {
@@ -215,7 +218,10 @@ class PostgresEntries implements SlotEntries<Change> {
     return found
   }
 
-  /** Runs a query whose first row contains the mark of the last write, and returns the other rows. */
+  /**
+   * Runs a query and returns all rows but the first. The first row holds the ID of the server's last write, which
+   * reveals whether the server has lost writes.
+   */
   #read(text: string, values: Values): Promise<readonly Row[]> {
     const { lease, read } = this.#context
     return read(async () => {
@@ -237,7 +243,7 @@ function changeOf(does: Change['kind'], sync: boolean, values: readonly Uint8Arr
   return { kind: does, sync, values, bytes: values.reduce((sum, { length }) => sum + length, 0) }
 }
 
-/** Returns the row's mark, which is empty before the slot's first write. */
+/** Extracts the ID of the last write from a row. The ID is empty before the slot's first write. */
 function markIn(row: Row | undefined): string {
   return row?.[1] == null ? '' : String(row[1])
 }
@@ -246,7 +252,10 @@ function bySyncMode(text: (sync: boolean) => string): { readonly true: string; r
   return { true: text(true), false: text(false) }
 }
 
-/** Builds a query for the mark, followed by about PAGE_BYTES of entries. The first entry is always included. */
+/**
+ * Builds a query that returns the ID of the last write, followed by about PAGE_BYTES of entries. The first entry is
+ * always included.
+ */
 function pageStatement(reverse: boolean): string {
   const order = `key ${reverse ? 'desc' : 'asc'}`
   return `select key, value from (

@@ -33,8 +33,8 @@ const HELD_SLOT_COLUMNS = `place, epoch, token, holder, held_until::text, ${SILE
 /** The columns of a KnownSlot. $1 is the key of the metadata record, which contains the member ID. */
 const KNOWN_SLOT_COLUMNS = `${HELD_SLOT_COLUMNS}, (select value from carillon.entries e where e.place = p.place and key = $1)`
 /**
- * A suspended node or a commit that waits for a standby can hold a row lock for a long time. Time out, because other
- * slots share the connection.
+ * Limits the wait for a row lock to 500 ms, because other slots share the connection. A suspended node, or a commit
+ * that waits for a standby, could hold the lock for a long time.
  */
 const SHORT_LOCK_TIMEOUT = `set_config('lock_timeout', '500ms', true)`
 

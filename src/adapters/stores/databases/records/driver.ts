@@ -89,7 +89,10 @@ export interface RecordDriver extends Records {
   /** Whether the driver supports `clear` operations. If not, keys are deleted individually. */
   readonly clearsRanges: boolean
 
-  /** For a head record, `parts` are applied to the slot's entries atomically with the swap. */
+  /**
+   * Sets a record with compare-and-set. If it is a slot's head record, the operations in `parts` are applied to the
+   * slot's entries in the same transaction.
+   */
   swap(
     name: RecordName,
     before: string | undefined,

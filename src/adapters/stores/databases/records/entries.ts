@@ -25,10 +25,16 @@ import type { EntryOp, RecordDriver } from './driver.ts'
 import { bytesOf, listKeys, readValues, splitIntoChunks } from './entry-ops.ts'
 import { SlotHead } from './head.ts'
 
-/** Maximum values or pages in a batch of reads that shares one head check. Larger batches would delay other work. */
+/**
+ * Maximum values or pages per batch of reads. Each batch checks only once that this node still holds the slot. Larger
+ * batches would delay other work.
+ */
 const BATCH_VALUES_MAX = 2000
 const BATCH_PAGES_MAX = 64
-/** A mark that matches no write. It makes the caller fence the slot again. */
+/**
+ * A mark is the ID of a slot's last write. This value matches no write, so the caller assumes that its state is stale
+ * and recovers under a new epoch.
+ */
 const NO_MARK = '?'
 const INLINE = 0
 const CHUNKED = 1
@@ -136,8 +142,8 @@ export class RecordEntries implements SlotEntries<Change> {
   }
 
   /**
-   * Runs `work` while no read is in flight. Unless it resolves to true, reads are invalid until the slot is fenced
-   * again.
+   * Runs `work` while no read is in flight. If it fails or returns false, a batch may be partly applied, so reads are
+   * invalid until `fence` has recovered the slot.
    */
   #runExclusive(work: () => Promise<boolean>): Promise<boolean> {
     const done = Promise.allSettled(this.#reads)

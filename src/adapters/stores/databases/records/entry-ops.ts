@@ -1,14 +1,17 @@
-/** Splits a batch's operations to fit a driver's limits, and encodes them as an intent (see head.ts). */
+/**
+ * Splits a batch's operations to fit a driver's limits. Also encodes a large batch as a write-ahead record, called an
+ * intent (see head.ts).
+ */
 
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../../lib/bytes.ts'
 import type { KeyRange } from '../../../../ports/store.ts'
 import { keyAfter } from '../database-store.ts'
 import type { Area, EntryOp, Limits, RecordDriver } from './driver.ts'
 
-/** The array indexes are stored in intents, so the order must not change. */
+/** Operation types and storage areas are encoded by their index in these arrays, so the order must not change. */
 const TYPES = ['put', 'del', 'clear'] as const
 const AREAS = ['data', 'pieces'] as const
-/** Encoding overhead of one operation in an intent. */
+/** The bytes that each encoded operation needs besides its key and value. */
 const PART_BYTES = 12
 
 /** Covers every key of an area other than `data`. None of those keys starts with byte 255. */
@@ -86,7 +89,7 @@ export function encodeEntryOps(parts: readonly EntryOp[]): Uint8Array {
   return out.view()
 }
 
-/** Throws CorruptBytes if the intent is malformed. */
+/** Decodes the operations of a write-ahead record. Throws CorruptBytes if the record is malformed. */
 export function decodeEntryOps(bytes: Uint8Array): EntryOp[] {
   const reader = new ByteReader(bytes)
   const next = (): Uint8Array => reader.lenBytes(bytes.length)

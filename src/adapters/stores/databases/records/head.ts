@@ -32,6 +32,7 @@ interface Version {
   readonly text: string | undefined
   readonly epoch: number
   readonly step: number
+  /** The ID of the slot's last write. */
   readonly mark: string
 }
 
@@ -52,7 +53,10 @@ export class SlotHead {
     return this.#version.mark
   }
 
-  /** Returns the stored mark, or undefined if the database lost this holder's writes or there is a newer holder. */
+  /**
+   * Reads the ID of the slot's last write from the database. Returns undefined if the database has lost this node's
+   * writes or another node has taken the slot.
+   */
   async storedMark(): Promise<string | undefined> {
     const { step } = this.#version
     const stored = parseVersion((await this.#driver.record(this.#name))?.version)
@@ -64,7 +68,8 @@ export class SlotHead {
     for (;;) {
       const found = await this.#driver.record(this.#name)
       const version = parseVersion(found?.version)
-      // A higher epoch means either a newer holder, in which case raiseEpoch throws, or a rolled-back lease.
+      // The stored epoch is ahead of this node's lease. If another node has taken the slot, raiseEpoch throws.
+      // Otherwise the database lost a lease update, and raising the epoch catches up.
       if (version.epoch > Number(this.#lease.epoch)) await this.#lease.raiseEpoch()
       else if (await this.#takeFrom(version, found?.body ?? NO_INTENT)) return
     }
@@ -115,7 +120,10 @@ export class SlotHead {
     )
   }
 
-  /** Deletes the staged chunks. The first deletion also removes the head's reference to the intent. */
+  /**
+   * Deletes the write-ahead chunks of a large batch. The first deletion also removes the head record's reference to
+   * them.
+   */
   #deleteIntent(keys: readonly Uint8Array[]): Promise<boolean> {
     return this.#apply(
       keys.map(key => ({ type: 'del', area: 'intent', key })),
@@ -123,7 +131,10 @@ export class SlotHead {
     )
   }
 
-  /** Applies the operations in as many calls as needed, keeping `intent` as the head's body. */
+  /**
+   * Applies the operations in as many driver calls as needed. Each call stores `intent`, the reference to any
+   * write-ahead chunks, in the head record.
+   */
   async #apply(parts: readonly EntryOp[], intent: Uint8Array): Promise<boolean> {
     for (const call of splitIntoCalls(parts, this.#driver.limits))
       if (!(await this.#set(this.mark, intent, call))) return false

@@ -32,7 +32,8 @@ const ACCESS: RecordName = { kind: 'mesh', id: 1 }
 /** A record that nodes update repeatedly while they wait for the mesh to bootstrap. */
 const AWAITED: RecordName = { kind: 'mesh', id: 2 }
 /**
- * A response this slow restarts all lease timers, as an error does, because other holders' renewals may be delayed too.
+ * A query that takes this long counts as a database outage. The expiry countdown of every lease then restarts, because
+ * other nodes' renewals may have been delayed too.
  */
 const SLOW_MS = 2000
 

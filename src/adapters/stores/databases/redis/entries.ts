@@ -115,7 +115,10 @@ class RedisEntries implements SlotEntries<Change> {
     return entries
   }
 
-  /** Runs a read whose response starts with the mark of the last write, and returns the remaining items. */
+  /**
+   * Runs a read and returns all items but the first. The first item is the ID of the server's last write, which reveals
+   * whether the server has lost writes.
+   */
   #read<T extends Buffer | null>(read: () => Promise<T[]>): Promise<T[]> {
     return this.#context.read(async () => {
       const [mark, ...found] = await read()
@@ -163,7 +166,8 @@ async function checkServer(server: Server, isLax: boolean): Promise<void> {
       field: 'store',
     })
   }
-  // This check comes first, because on some services no setting can satisfy it.
+  // Check for an append-only file first. Some hosted services cannot enable it, so advice about other settings would
+  // waste the operator's time.
   if ((await infoOf(server, 'persistence')).get('aof_enabled') !== '1')
     reject(
       'it has no append-only file (AOF). Set appendonly to yes. If the service does not offer AOF, as with Amazon ElastiCache, ' +

@@ -6,7 +6,10 @@
  * or the previous mark does not match, the script changes nothing and returns -1.
  */
 
-/** Checks the epoch and advances the mark. The mark is stored under the empty key, which real entries never use. */
+/**
+ * The start of every write script. It checks the lease epoch and the ID of the previous write, and then stores the ID
+ * of this write. That ID is stored under the empty key, which real entries never use.
+ */
 const ADVANCE_MARK = `if redis.call('hget', KEYS[3], 'epoch') ~= ARGV[1] then return -1 end
 if (redis.call('hget', KEYS[2], '') or '') ~= ARGV[2] then return -1 end
 redis.call('hset', KEYS[2], '', ARGV[3])`
@@ -39,7 +42,7 @@ return #keys`
 
 /**
  * Reads a page. ARGV: the lower bound, the upper bound, the key limit, the byte limit, and 'reverse' or ''. Returns the
- * mark, followed by alternating keys and values.
+ * ID of the last write, followed by alternating keys and values.
  */
 export const PAGE = `local keys
 if ARGV[5] == 'reverse' then keys = redis.call('zrevrangebylex', KEYS[1], ARGV[2], ARGV[1], 'limit', 0, ARGV[3])
@@ -90,8 +93,8 @@ redis.call('hset', KEYS[1], 'token', ARGV[2], 'holder', ARGV[3], 'until', now + 
 return tostring(redis.call('hincrby', KEYS[1], 'epoch', 1))`
 
 /**
- * Renews a lease. KEYS: the holder's hash and the hash of values. ARGV: the lease duration, the token, and 'raise' or
- * ''. Returns the epoch and the mark, or false if the slot was lost.
+ * Renews a lease. KEYS: the holder's hash and the hash of values. ARGV: the lease duration, the token, and 'raise' to
+ * increment the epoch or ''. Returns the epoch and the ID of the last write, or false if the slot was lost.
  */
 export const RENEW = `${LEASE_PRELUDE}
 if redis.call('hget', KEYS[1], 'token') ~= ARGV[2] then return false end

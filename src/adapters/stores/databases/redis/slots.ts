@@ -114,7 +114,10 @@ export class RedisSlots implements DatabaseSlots {
     return access === null ? undefined : String(access)
   }
 
-  /** Redis has no identity that reveals a copy, so the operator must mark one (see docs/databases/redis.md). */
+  /**
+   * Returns whether the data was copied from another Redis server. That cannot be detected, so the operator must flag a
+   * copy (see docs/databases/redis.md).
+   */
   async isCopy(): Promise<boolean> {
     const stored = await this.access()
     return stored !== undefined && isMarkedAsCopy(stored)
