@@ -51,7 +51,7 @@ export interface EngineOptions {
 
 export const DEFAULT_OPTIONS: EngineOptions = {
   store: {
-    /** Must be a power of two, and cannot change after the store is created. */
+    /** The number of hash ranges. It must be a power of two, and cannot change after the store is created. */
     ranges: 256,
     journal: {
       durability: 'sync',

@@ -76,7 +76,8 @@ export class DiskSpaceMonitor {
 
   /** The error with which to reject new tasks, or undefined if they are accepted. */
   get rejection(): CarillonError | undefined {
-    // The next check that is awaited reports any error.
+    // Space is getting low, so refresh the reading in the background. Errors are ignored here, because the periodic
+    // check reports them.
     if (this.#space.freeBytes < FREQUENT_CHECK_BELOW_BYTES) this.check().catch(() => undefined)
     const why = this.#writeError
     if (why !== undefined) {

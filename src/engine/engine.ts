@@ -270,8 +270,8 @@ export class Engine {
   }
 
   /**
-   * For `carillon/testing`: reports that the wall clock skipped `ms` of idle time without advancing the monotonic
-   * clock.
+   * Tells the engine that a test has fast-forwarded the wall clock by `ms`. `carillon/testing` does this without
+   * advancing the monotonic clock, so timers and rate limits must catch up here.
    */
   timeSkipped(ms: number): void {
     if (this.state !== 'running') return

@@ -10,7 +10,10 @@ import type { Storage } from './assembly/storage.ts'
 
 /** How long a stopping node waits for other nodes to take over its ranges, ms. */
 const HANDOVER_TIMEOUT_MS = 3000
-/** Nodes that stop within this time count as stopping together, and leave no attempts to each other, ms. */
+/**
+ * How long a stopping node waits to see whether its peers are stopping too, before it relies on them to keep its
+ * attempts running.
+ */
 const JOINT_SHUTDOWN_WINDOW_MS = 500
 /** How long other nodes have to report the attempts that they keep for this engine's successor, ms. */
 const DETACH_TIMEOUT_MS = 1000
@@ -123,7 +126,7 @@ export class Shutdown {
     if (storage.store.writesBlockedBy !== undefined) return
     if (execution.registrationsWritten !== undefined) await execution.registrationsWritten
     await storage.store.journal.drain()
-    // The next owner would repeat a run whose end is stored only here.
+    // Wait until the last outcomes are replicated. Otherwise, the next owner would repeat those runs.
     await mesh?.ranges.awaitReplication(REPLICATION_TIMEOUT_MS)
   }
 
@@ -166,7 +169,10 @@ export class Shutdown {
     return waitUntil(clock, isDone, { pauseMs: 20, forMs: until - clock.monotonic() })
   }
 
-  /** A standalone node without a durable store has no successor, so its runs may use the grace period to finish. */
+  /**
+   * Asks running workflows to stop before their next step, so that the next engine can continue them. A standalone
+   * in-memory node skips this, because nothing could continue them.
+   */
   #handOverSteps(): void {
     const { mesh, ports, execution, turns } = this.#engine
     if (mesh === undefined && !ports.store.durable) return

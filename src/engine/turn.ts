@@ -15,7 +15,10 @@ interface TurnHost {
   flush(): void
 }
 
-/** The members of `Turn` are bound, so that the engine's context can copy them. */
+/**
+ * Tracks the current turn: caches its clock readings and schedules its flush. The `Turn` members are arrow functions,
+ * so they can be copied into the engine's context.
+ */
 export class Turns implements Turn {
   readonly #clock: Clock
   readonly #host: TurnHost

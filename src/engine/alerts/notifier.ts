@@ -59,11 +59,14 @@ export interface AlertsParts {
   readonly upSince: (at: number) => void
   /** Registers a callback for changes to the alert settings. */
   readonly changed: (listener: () => void) => void
-  /** Reports to the rules this node's tasks that failed since `at` and have not succeeded afterwards. */
+  /**
+   * Reads from the run history which of this node's tasks have failed since `at` without a later success, and passes
+   * those failures to the alert rules.
+   */
   readonly reportFailuresSince: (at: number) => Promise<void>
   /**
-   * Returns when the task, or a one-off task of the handler, last succeeded, if this node is responsible for knowing
-   * that.
+   * Returns the time of the subject's last successful run, as far as this node knows. The subject is a task ID, or a
+   * handler name for one-off tasks.
    */
   readonly succeededAt: (subject: string) => Promise<number>
   /** Returns a dashboard link to the task, or undefined if the dashboard's address is unknown. */
@@ -95,7 +98,10 @@ const BACKOFF_MS_MAX = 600_000
 const SEND_LEASE_MS = 90_000
 /** How long a node tries to write the queue before it sends an alert directly. */
 const DIRECT_SEND_AFTER_MS = 30_000
-/** The retry interval for recording sent alerts. It is short, because this node could stop and lose them. */
+/**
+ * How soon this node tries again to mark a delivered alert as sent in the shared queue. The delay is short, because the
+ * fact exists only in memory until then.
+ */
 const RECORD_RETRY_MS = 2000
 /** A new alert also reports failures from this long before it was added. */
 const FAILURE_LOOKBACK_MS = 600_000
@@ -125,7 +131,10 @@ export class Alerts {
   /** When the current check started, and since when the queues have been unwritable, in monotonic ms. */
   #checkStartedAt = 0
   #unwritableSince: number | undefined
-  /** The number of nodes that send before this one when all nodes are isolated. */
+  /**
+   * This node's position among the live members, ordered by ID. If the shared database fails, each node delays its
+   * alerts according to this rank, so that the nodes do not all send together.
+   */
   #senderRank = 0
   #lastNotReadyAt = Number.NEGATIVE_INFINITY
   /** The alert commands that this node is not allowed to run. */
@@ -260,8 +269,8 @@ export class Alerts {
     incidents: readonly Incident[],
     seen: NodeObservation,
   ): Promise<boolean> {
-    // Skip the write while the database is unreachable. Nodes that communicate through it would only wait for each
-    // other.
+    // The database is unreachable and an earlier write has failed, so bypass the shared queue. Another write would only
+    // block.
     if (seen.isCutOff === true && this.#unwritableSince !== undefined)
       return this.#sendDirectly(name, alert, incidents, seen)
     const found = new Set(incidents.map(keyOf))

@@ -41,8 +41,8 @@ export interface Entry {
 }
 
 /**
- * The key of the sender's lease. No node sends before that entry's `at`. Older versions preserve it as an unknown
- * incident.
+ * The key of a special queue entry that locks the queue while one node sends. No node sends before that entry's `at`.
+ * Older releases treat the entry as an unknown incident and preserve it.
  */
 export const SEND_LEASE_KEY = ''
 /** The delay before sending, in which other nodes can add related incidents. */
@@ -58,7 +58,10 @@ const REMIND_MS = 86_400_000
 const CALENDAR_REMIND_MS = 7 * REMIND_MS
 /** The delay after a resolution before the same incident is reported again. */
 export const REFIRE_DELAY_MS = 300_000
-/** These limits exist because the queues of all alerts share 256 KiB. */
+/**
+ * The maximum length of an incident's text. This length and the number of entries are limited because the queues of all
+ * alerts share 256 KiB.
+ */
 const TEXT_MAX = 500
 const ENTRIES_MAX = 200
 /** The incident kinds that continue until they are no longer observed. */
@@ -72,7 +75,8 @@ export function withoutStale(stored: Queue, now: number): Queue {
     const { at, sent, last = at } = entry
     const [kind] = parseIncidentKey(key)
     if (telling === undefined) queue[key] = entry
-    // Older versions stored a resolution before sending it, so it must be observed again.
+    // This is an unsent "resolved" message in the format of an older release. Reopen the incident, so that the
+    // resolution is confirmed before it is sent.
     else if (isOver === true) queue[key] = { ...rest, sent: sent ?? at }
     else if (now - last < (ONGOING_KINDS.has(kind) ? STALE_MS : REMIND_MS)) queue[key] = entry
     else if (sent !== undefined) queue[key] = rest

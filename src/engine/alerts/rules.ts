@@ -70,7 +70,10 @@ const SUBJECTS_MAX = 100
 const OVERDUE_EXPIRY_MS = 30_000
 /** A stalled run is reported after this time, or after `neverRan` if that is shorter. */
 const HANGING_MS = 60_000
-/** A run that is blocked by a replay mismatch is reported after this time. */
+/**
+ * How long a workflow run must be blocked before it fires an alert. A run is blocked when the handler's code no longer
+ * matches the recorded steps.
+ */
 const MISMATCH_DELAY_MS = 30_000
 /** `dead` incidents are suppressed for this long after a failure, if the alert also reports `failed`. */
 const DEAD_SUPPRESSION_MS = 600_000

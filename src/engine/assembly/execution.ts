@@ -30,7 +30,9 @@ import type { EngineBase } from './base.ts'
 
 interface ExecutionHost extends EngineBase {
   readonly storage: { housekeep(now: number): void }
-  /** Built in the next step, and not used before the engine starts. */
+  /**
+   * The request-handling components. They are created after `Execution`, so do not use them before the engine starts.
+   */
   readonly requests: {
     readonly scheduleCalls: FollowUpScheduler
     readonly calls: { readonly results: ResultCalls }
@@ -118,7 +120,7 @@ export class Execution implements LifecycleHost {
         const { dispatcher } = this
         const own = this.running()
         return {
-          // A client may hold attempts that no engine knows of yet. They count as one attempt.
+          // Report at least one running attempt while a client may still be running attempts from a failed engine.
           atWorkers: Math.max(
             dispatcher.runningHere,
             Number(dispatcher.reconciler.mayHaveAnyUntrackedAttempts),
@@ -200,7 +202,8 @@ export class Execution implements LifecycleHost {
     return new Dispatcher<LiveRun | ForwardedRun>({ clock }, this.#engine.options.dispatcher, {
       own: lifecycle.attempts,
       forwarded: forwardedRuns,
-      // Both gates journal the start of the run, so the dispatcher checks the limits first.
+      // A run must pass these checks (gates) before it goes to a worker. Both gates write the run's start to the
+      // journal, so the dispatcher consults them only after the limits have admitted the run.
       gates: [recovery, lifecycle.claimGate],
       limits,
       recoveryHost: {

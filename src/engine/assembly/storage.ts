@@ -8,7 +8,9 @@ import type { EngineBase } from './base.ts'
 import type { Execution } from './execution.ts'
 
 interface StorageHost extends EngineBase {
-  /** Built in the next step. The store reports nothing before the engine starts. */
+  /**
+   * The components that execute tasks. They are created after `Storage`, so do not use them before the engine starts.
+   */
   readonly execution: Execution
 }
 

@@ -33,7 +33,10 @@ export const ATTEMPT_REPORT_TIMEOUT_MS = 5000
  * then.
  */
 const RECONNECT_TIMEOUT_MS = 10_000
-/** The time allowed for the permits of resumed attempts to be counted again. */
+/**
+ * How long limits keep treating a client's attempts as uncounted after the client last reported any. In this time, the
+ * new owners adopt the attempts and take concurrency permits for them.
+ */
 const PERMIT_RECOUNT_MS = 1000
 
 /** An attempt that a worker has reported, with the connection that reaches the worker. */
@@ -52,6 +55,7 @@ interface TrackedClient<R extends DueRun> {
   queryNumber: number
   /** When the client responded to the latest query, in monotonic ms. Undefined until it responds. */
   respondedAt: number | undefined
+  /** The deadline for the client's response, in monotonic ms. */
   until: number
 }
 
@@ -178,8 +182,9 @@ export class AttemptReconciler<R extends DueRun> {
   }
 
   /**
-   * Removes and returns the report of an attempt. A `returned` report may describe an earlier invocation with the same
-   * name, so it counts only when no further reports are expected (`isLast`).
+   * Removes and returns a worker's report of the named attempt. A report that the handler has already returned may
+   * refer to an earlier invocation with the same name. Such a report is used only if `isLast` says that no more reports
+   * are expected.
    */
   take(name: string, isLast: boolean): ReportedAttempt<R> | undefined {
     const offer = this.#reported.get(name)

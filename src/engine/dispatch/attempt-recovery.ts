@@ -44,8 +44,9 @@ export class AttemptRecovery<R extends DueRun> {
   }
 
   /**
-   * Handles a remote worker's list of detached attempts. If `isLeaving`, the worker retains them for this engine's
-   * successor. Otherwise, this engine's predecessor started them.
+   * Handles another node's list of the attempts that it keeps running without an owner. If this engine is shutting down
+   * (`isLeaving`), it stops tracking those attempts and leaves them to the next engine. Otherwise, the previous engine
+   * started them, and this engine may adopt them.
    */
   onDetachedAttempts(connection: WorkerConnection<R>, names: ReadonlySet<string>, isLeaving: boolean): void {
     const { host } = this.#parts

@@ -43,7 +43,10 @@ export class AttemptReports {
   #lines: Deque<string> | undefined
   #chars = 0
   #dropped = 0
-  /** The index of the line from which the attempt's current engine started counting. */
+  /**
+   * The index of the first log line that the attempt's current engine received. That engine's count of received lines
+   * is relative to this index.
+   */
   #firstLine = 0
 
   /** The approximate size of the buffered reports. */

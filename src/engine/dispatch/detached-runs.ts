@@ -13,8 +13,8 @@ import { cloneOutcome } from './attempt-reports.ts'
 import type { ForwardedRun, RunOrigin } from './forwarded-run.ts'
 
 /**
- * How long a run is retained after it was detached or last offered. Must exceed the time that a slot can be without an
- * engine.
+ * How long this node keeps a run whose owning engine has gone, waiting for a replacement engine to reclaim it. The time
+ * must be longer than a failover takes.
  */
 export const DETACHED_RETENTION_MS = 20_000
 const EXPIRY_CHECK_INTERVAL_MS = 1000
@@ -23,6 +23,7 @@ interface DetachedRun {
   readonly node: string
   readonly run: ForwardedRun
   outcome: OutcomeMessage | undefined
+  /** When the run is abandoned unless an engine reclaims it, in monotonic ms. */
   until: number
 }
 

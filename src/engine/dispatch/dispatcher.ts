@@ -43,11 +43,14 @@ interface DispatcherParts<R extends DueRun> {
   readonly recoveryHost?: RecoveryHost<R> | undefined
   /** Called when a worker registers or replaces the named handler. */
   handlerChanged?(name: string): void
-  /** Called when a gate rejects the run. The run is idle again, and the dispatcher will not retry it. */
+  /**
+   * Called when a pre-dispatch check (`RunGate`) rejects the run. The run is idle again, and the dispatcher will not
+   * retry it.
+   */
   onRejected(run: R): void
 }
 
-/** The dispatcher as seen by code that offers one kind of runs. */
+/** The subset of dispatcher methods needed to queue, withdraw and abort runs. */
 export type RunDispatcher<R extends DueRun> = Pick<
   Dispatcher<R>,
   'roomFor' | 'hasWorker' | 'hold' | 'release' | 'offer' | 'withdraw' | 'abort' | 'sendStepUpdate'
@@ -64,7 +67,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   #loadVersion = 0
   /** The number of runs that have reserved worker capacity while they wait for a gate's decision. */
   #awaitingGateCount = 0
-  /** Runs that have reached a gate since they were offered. */
+  /**
+   * The runs that have entered a pre-dispatch check (`RunGate`). The gates are notified when such a run leaves the
+   * dispatcher.
+   */
   readonly #gated = new Set<R>()
   /** Runs that a gate has deferred until other runs finish. */
   readonly #deferred = new Set<R>()
@@ -118,14 +124,14 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   /**
-   * Counts a run that is due but not yet offered, so that it is included in the warning about a handler without a
-   * worker.
+   * Counts a due run that is waiting outside the dispatcher's queue. The count appears in the warning about a handler
+   * that has no worker.
    */
   hold(name: string): void {
     this.#queues.hold(name)
   }
 
-  /** Reverses `hold`, because the run is being offered or is no longer needed. */
+  /** Stops counting a run that `hold` counted, because the run is about to be queued or is no longer needed. */
   release(name: string): void {
     this.#queues.release(name)
   }
@@ -161,7 +167,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   /** Sends a workflow step update to the run's handler, if a worker has the run. */
   sendStepUpdate(run: R, bytes: Uint8Array): void {
     const holder = run.place === 'sent' ? this.workers.holderOf(run.handle) : undefined
-    // Attempts at clients outlive this engine, and so do those that another node keeps for this engine's successor.
+    // During shutdown, ask a handler on another node to stop before its next workflow step. That is unnecessary if the
+    // attempt can outlive this engine, either on a client or on a node that retains it for the next engine.
     if (this.#handsOverSteps && holder?.isRemote === true && !this.#isLeaving) {
       const attempt = holder.attempts.get(run.handle)
       if (attempt !== undefined && holder.registrationOf(attempt) === undefined)
@@ -170,7 +177,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     holder?.sendStepUpdate(run.handle, bytes)
   }
 
-  /** Attempts that depend on this engine stop before their next step. Workers of other nodes learn that with the next commit of a step. */
+  /**
+   * Prepares for shutdown by asking running workflows to stop before their next step, so that another engine can
+   * continue them. Workers on other nodes receive the request when their current step is committed.
+   */
   handOverSteps(): void {
     if (this.#handsOverSteps) return
     this.#handsOverSteps = true
@@ -241,8 +251,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   /**
-   * A frozen dispatcher sends nothing and reports no capacity. Due runs therefore stay unopened, as if the node were
-   * down.
+   * Freezes or unfreezes dispatching. While frozen, the dispatcher sends nothing and reports no capacity, so due tasks
+   * wait as if the node were down.
    */
   freeze(isFrozen: boolean): void {
     this.#isFrozen = isFrozen
@@ -410,8 +420,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   // --- Dispatching
 
   /**
-   * Passes the handler's declared limit to `limits`. A name with a label is skipped, because it shares the plain
-   * handler's limit.
+   * Passes the rate and concurrency limits that workers declare for the handler to `limits`. A name that targets a
+   * specific process is skipped, because it shares the plain handler's limits.
    */
   #declareLimit(name: string): void {
     if (handlerOf(name) === name) this.#parts.limits?.setLimit(name, this.workers.limitOf(name))

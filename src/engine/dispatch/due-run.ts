@@ -31,8 +31,8 @@ export interface DueRun {
   /** The run's dispatch state. `claiming` means that the run is at a gate. Only the dispatcher sets this field. */
   place: 'idle' | 'queued' | 'claiming' | 'sent'
   /**
-   * Identifies the current offer and the resulting attempt, or is 0 while the run is idle. Only the dispatcher sets
-   * this field.
+   * The number that identifies the run to the dispatcher and its worker. The dispatcher assigns a new number each time
+   * the run is queued, and resets it to 0 when the run becomes idle.
    */
   handle: number
   /** The queue that holds the run. Only the dispatcher sets this field. */
@@ -70,7 +70,10 @@ export type GateDecision = boolean | 'later'
  * `lost` or `interrupted`, unless a gate rejects the run or the host withdraws it.
  */
 export interface DispatcherHost<R extends DueRun> {
-  /** Called just before the run goes to a worker. The host counts the attempt, unless a gate already has. */
+  /**
+   * Called just before the run goes to a worker. The host increments the run's attempt number here, unless a
+   * pre-dispatch check (`RunGate`) has already done so.
+   */
   starting(run: R): void
   /** Appends the run's protocol message to `out`. With `isTimed`, the worker must report when the handler starts. */
   write(run: R, out: ByteWriter, handle: number, handler: number, isTimed: boolean): void

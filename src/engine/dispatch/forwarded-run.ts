@@ -65,7 +65,10 @@ export class ForwardedRun implements DueRun {
     return nameOfAttempt(this.#message)
   }
 
-  /** The reports buffered for the owner's successor. */
+  /**
+   * The worker's reports about this attempt. They are buffered for replay in case another engine replaces the run's
+   * owner.
+   */
   get reports(): AttemptReports {
     this.#reports ??= new AttemptReports()
     return this.#reports

@@ -79,7 +79,10 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   readonly detached: DetachedRuns
   readonly clock: ForwardedRunsParts['clock']
   isClosing = false
-  /** The dispatcher's `localVersion` when runs without a worker were last returned. */
+  /**
+   * The dispatcher's `localVersion` at the last `returnUnservedRuns` check. The check is skipped until the local
+   * workers change.
+   */
   #checkedVersion = 0
   /** The dispatcher's `localVersion` when the windows were last computed. */
   #announcedVersion = 0
@@ -157,7 +160,8 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
       this.#scheduleQueueCheck()
       return dispatcher.offer(run)
     }
-    // Announce the windows now, or the owner would immediately send the run again.
+    // This node cannot accept the run. Send its current capacity along with the rejection, or the owner would
+    // immediately send the run again.
     this.#isUrgent = true
     run.origin?.reportOutcome(run, bareOutcome(0, 'unstarted'))
   }
@@ -227,8 +231,9 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 
   /**
-   * An `unstarted` outcome lets the owner restart the run without counting an attempt. A fenced run must not restart,
-   * so it is `lost`.
+   * Reports to the owner that this node's shutdown aborted the run. The outcome `unstarted` lets the owner restart the
+   * run without counting an attempt. An at-most-once or exactly-once run must not simply restart, so its outcome is
+   * `lost`.
    */
   interrupted(run: ForwardedRun): void {
     run.origin?.reportOutcome(run, bareOutcome(0, run.isFenced ? 'lost' : 'unstarted'))

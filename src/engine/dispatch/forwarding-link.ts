@@ -110,7 +110,7 @@ export class ForwardingLink implements LinkWorker, RunOrigin {
   /** The worker name in the last hello. */
   #worker = ''
   #pendingHello: string | undefined
-  /** Detached runs to list in the next hello. */
+  /** Runs that kept executing here after their owning engine left. The next hello message lists them for the peer. */
   #unreportedRuns: readonly ForwardedRun[] | undefined
   /** Detached runs that the peer may reclaim, by attempt name. */
   readonly #offered = new Map<string, ForwardedRun>()

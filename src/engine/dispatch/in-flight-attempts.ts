@@ -46,7 +46,10 @@ export class InFlightAttempts<R extends DueRun> {
     return this.#count
   }
 
-  /** The run whose host is currently being notified that the worker did not start it. If the host offers this run again, it goes first. */
+  /**
+   * The run that a worker has just handed back unstarted. It is set only during the host's `outcome` callback. If the
+   * host queues the run again in that callback, the run goes to the front of the queue.
+   */
   get returned(): R | undefined {
     return this.#returned
   }
@@ -66,7 +69,7 @@ export class InFlightAttempts<R extends DueRun> {
     this.#permits.set(handle, permit)
   }
 
-  /** True if a limit must be notified when the handler starts. */
+  /** Whether the worker must report when the handler starts, so that a rate limit can count the start. */
   isTimed(handle: number): boolean {
     return this.#permits.size > 0 && this.#permits.get(handle)?.awaitsStart === true
   }

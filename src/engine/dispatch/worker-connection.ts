@@ -57,7 +57,10 @@ export interface Credit<R extends DueRun> {
   readonly worker: WorkerConnection<R>
   readonly handler: number
   window: number
-  /** Within a process, the labelled and unlabelled names of a handler share this counter. */
+  /**
+   * Counts the handler's runs on this worker. Runs that target this specific process share the counter with the
+   * handler's ordinary runs.
+   */
   readonly usage: CreditUsage
   /** True if the worker has unregistered the handler. */
   isGone: boolean
@@ -93,7 +96,10 @@ export class Attempt<R extends DueRun> {
   lines = 0
   /** The ID of the attempt's timer in `AttemptDeadlines`, or 0 if it has none. */
   deadline = 0
-  /** Set to the run's label when the engine ends the attempt. From then on, the worker's outcome no longer counts. */
+  /**
+   * Undefined while the attempt is active. When the engine ends the attempt early, for example on a timeout, this holds
+   * the run's label for logging. The worker's outcome then no longer counts.
+   */
   endedLabel: string | undefined = undefined
   /**
    * True if the attempt ended because its run was cancelled. A step that finishes afterwards must still be compensated.

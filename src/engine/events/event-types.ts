@@ -18,7 +18,10 @@ type InternalEvent =
   | { readonly type: 'refuted'; readonly store: StoreId }
   /** This node gained or lost ownership of a range. */
   | { readonly type: 'ownership'; readonly range: number; readonly owns: boolean }
-  /** The actor's change number `n` could not be decoded on this node. */
+  /**
+   * This node could not decode a replicated change. `actor` identifies the writer, and `n` is the change's sequence
+   * number.
+   */
   | { readonly type: 'hole'; readonly range: number; readonly actor: string; readonly n: number }
   /** A handler called run.log(). */
   | {

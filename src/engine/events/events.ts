@@ -68,7 +68,7 @@ export class Events {
 // Handler names may be generated, so handlers beyond `HANDLERS_MAX` share one entry to bound the number of metric
 // series.
 
-/** The first this many handlers that run get their own totals. */
+/** The maximum number of handlers that get their own metrics. Further handlers are counted together. */
 export const HANDLERS_MAX = 100
 /** The name that all further handlers are counted under. */
 export const OTHER_HANDLERS_LABEL = 'other'

@@ -16,7 +16,10 @@ import { RateWindow } from './rate-window.ts'
 
 /** How long an idle permit is kept for the next run. A longer time saves messages when runs arrive one by one. */
 const PERMIT_IDLE_MS = 500
-/** A granted start is returned if it is not used within this time. */
+/**
+ * How long this node may keep an unused rate-limit token (permission to start one run) before returning it to the
+ * coordinator.
+ */
 const START_EXPIRY_MS = 100
 /**
  * The maximum number of permits or starts in one request. A higher value saves messages, but shares the limit less
@@ -34,7 +37,10 @@ export type Shortage = 'permit' | 'start'
 export class Allowance {
   readonly key: LimitKey
   #bound: Bound
-  /** The most recent rate. Starts keep counting while no worker declares a rate, for example during a restart. */
+  /**
+   * The last declared rate limit. It is remembered so that handler starts are still counted while no worker declares a
+   * limit, for example during a restart.
+   */
   #rate: Rate | undefined
   /** The node that received the last request. Undefined before the first request and after a lost connection. */
   coordinator: string | undefined
@@ -134,11 +140,12 @@ export class Allowance {
     const last = this.#unreportedStarts.at(-1)
     if (last?.[0] === now) last[1]++
     else this.#unreportedStarts.push([now, 1])
-    // With a longer period, the next heartbeat reports the start before it expires.
+    // If the rate limit's period is short, report the start to the coordinator immediately. Otherwise, the next
+    // heartbeat is early enough.
     if (rate.periodMs < SHORT_PERIOD_MS) this.needsReport = true
   }
 
-  /** Makes a start available again, because its handler was never called. */
+  /** Puts back the rate-limit token of a dispatched run whose handler was never called. */
   returnStart(now: number): void {
     this.#dispatched--
     this.#starts = Math.max(0, this.#starts) + 1
@@ -149,7 +156,8 @@ export class Allowance {
   release(now: number): void {
     this.#used--
     this.#usedAt = now
-    // The permit exceeded the quota, so the coordinator is waiting for its release.
+    // The freed permit is above this node's quota. Report the release, so that the coordinator can give the permit to
+    // another node.
     if (this.#used >= this.#quota) this.needsReport = true
   }
 

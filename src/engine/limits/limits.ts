@@ -124,7 +124,10 @@ export class Limits {
   readonly #toReport = new Set<Allowance>()
   readonly #coordinator: PermitCoordinator
   readonly #claims = new CoordinatorClaims()
-  /** For each node, when the latest claim that it responded to was sent, in monotonic ms. */
+  /**
+   * For each peer, the send time of the latest coordinator heartbeat that the peer acknowledged, in monotonic ms. These
+   * times show whether this node still reaches a majority.
+   */
   readonly #claimConfirmedAt = new Map<string, number>()
   /** When this node became the owner of each range. */
   readonly #ownedSince = new Map<number, number>()
@@ -132,7 +135,7 @@ export class Limits {
   readonly #startIds = new Map<string, string>()
   /** The incarnation in each node's latest message. */
   readonly #incarnations = new Map<string, number>()
-  /** New processes that have not yet been sent the recent starts. */
+  /** Peers that have just started and still need a copy of the recent rate-limit usage. */
   readonly #newcomers = new Set<string>()
   #admitted: Allowance[] = []
   #heartbeatSentAt = Number.NEGATIVE_INFINITY
@@ -255,7 +258,7 @@ export class Limits {
 
   // --- for the engine
 
-  /** Counts time that the monotonic clock has not shown, so that rate windows expire. */
+  /** Advances the limits' clock by `ms` when a test fast-forwards time, so that rate-limit windows expire. */
   timeSkipped(ms: number): void {
     this.#skippedMs += ms
     this.#timerAt = Number.NaN
@@ -455,7 +458,10 @@ export class Limits {
 
   // --- the other nodes
 
-  /** Restarts the takeover pause of each contested range, so that the rival's permits expire before this node grants any. */
+  /**
+   * Delays granting permits for ranges that another node also claims to coordinate. The delay lets the other node's
+   * permits expire first.
+   */
   #pauseFor(rivals: readonly RivalClaim[]): void {
     for (const [range, ageMs] of rivals) {
       const since = this.#ownedSince.get(range)
@@ -505,7 +511,8 @@ export class Limits {
       if (response === undefined) return this.#onConnectionLost(node)
       this.#pauseFor(response.rivals ?? [])
       const lackedMajority = this.#noMajorityReason() !== undefined
-      // Only the response to a claim reveals a rival.
+      // Count the response towards the majority only if the request listed the ranges that this node coordinates
+      // (`keeps`). Other responses would not reveal a competing coordinator.
       if (message.keeps !== undefined) this.#claimConfirmedAt.set(node, at)
       if (lackedMajority && this.#noMajorityReason() === undefined) this.#coordinator.markAllDirty()
       this.#parts.requestTurnEnd()
@@ -559,6 +566,7 @@ export class Limits {
 interface Message {
   readonly asks: QuotaRequest[]
   readonly grants: PermitGrant[]
+  /** Snapshots of recent rate-limit usage, shared in case the coordinator fails. */
   copies?: readonly SharedStarts[]
 }
 
@@ -567,6 +575,7 @@ class Messages {
   readonly #from: string
   readonly #incarnation: number
   readonly #byNode = new Map<string, Message>()
+  /** The ranges whose limits this node claims to coordinate. */
   keeps: readonly number[] | undefined
 
   constructor(from: string, life: number) {

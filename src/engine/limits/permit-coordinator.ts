@@ -25,7 +25,7 @@ import { type AddressedGrant, PermitPool } from './permit-pool.ts'
 export const LEASE_MS = 2000
 export const MAJORITY_WINDOW_MS = 1000
 
-/** The interval between sweeps for expired copies of starts. */
+/** The interval at which expired snapshots of rate-limit usage are removed. */
 const SWEEP_MS = 10_000
 /** The polling interval while a handler may have running attempts without permits. */
 const UNCOUNTED_POLL_MS = 100
@@ -54,7 +54,10 @@ export class PermitCoordinator {
   readonly #pools = new Map<string, PermitPool>()
   /** The pools that the next `flush` must rebalance. */
   readonly #dirtyPools = new Set<PermitPool>()
-  /** The recent starts that any coordinator has shared, by limit key. */
+  /**
+   * Snapshots of recent rate-limit usage that coordinators have shared, by limit key. If this node becomes the
+   * coordinator, it continues counting from them.
+   */
   readonly #copies = new Map<string, { readonly copy: SharedStarts; readonly at: number }>()
   #sweptAt = Number.NEGATIVE_INFINITY
   /** The pools with starts that have not been shared with the other nodes. */
@@ -120,7 +123,7 @@ export class PermitCoordinator {
     return this.#poolsWithUnsharedStarts.size > 0
   }
 
-  /** Returns the starts of the pools that have changed since the last call. */
+  /** Returns a snapshot of the recent handler starts for each rate limit that was used since the last call. */
   takeCopies(): SharedStarts[] {
     const now = this.#parts.now()
     const copies = [...this.#poolsWithUnsharedStarts].flatMap(pool => pool.copy(now) ?? [])
@@ -130,15 +133,15 @@ export class PermitCoordinator {
   }
 
   /**
-   * Queues a pool's new starts for sharing. Short periods are skipped, because they end before a new coordinator could
-   * grant.
+   * Marks the pool's rate-limit usage to be copied to the other nodes, in case this coordinator fails. Limits with a
+   * short period are skipped, because their usage expires before a failover completes.
    */
   #queueUnsharedStarts(pool: PermitPool): void {
     if (pool.hasUnsharedStarts && pool.periodMs > LEASE_MS + MAJORITY_WINDOW_MS)
       this.#poolsWithUnsharedStarts.add(pool)
   }
 
-  /** Returns all shared starts, for a new process. */
+  /** Returns all known snapshots of rate-limit usage, to be sent to a peer that has just started. */
   allCopies(): SharedStarts[] {
     const now = this.#parts.now()
     this.#expireCopies(now)
@@ -203,7 +206,8 @@ export class PermitCoordinator {
       for (const { node, grant } of pool.takeGrants(rejection ?? pauseReason))
         grants.push({ node, grant: rejection === undefined ? grant : { ...grant, at: -LEASE_MS } })
       if (pool.isIdle(now)) this.#removePool(pool)
-      // Keep the pool's unshared starts. This node may be about to own the range, and they will not be reported again.
+      // This node does not own the limit, so drop the pool. Unlike `#removePool`, leave its rate-limit usage queued for
+      // sharing: this node may be about to become the owner, and peers report each start only once.
       else if (!isOwn) this.#pools.delete(keyText(pool.key))
     }
     this.#dirtyPools.clear()
@@ -224,7 +228,10 @@ export class PermitCoordinator {
   }
 }
 
-/** Returns the copy as of `agoMs` later, without the starts that have expired. */
+/**
+ * Returns a snapshot of rate-limit usage advanced by `agoMs`, without the handler starts that have left the rate
+ * window.
+ */
 function agedCopy(copy: SharedStarts, agoMs: number): SharedStarts {
   const starts = copy.starts.map(([process, ages]) => {
     const aged = ages.map(([age, count]) => [age + agoMs, count] as const)

@@ -27,11 +27,11 @@ interface Holder {
   unacknowledged: Array<{ readonly n: number; readonly quota: number; readonly starts: number }>
   permitsWanted: number
   startsWanted: number
-  /** The starts allocated to the node since the last grant was sent. */
+  /** The rate-limit tokens to include in the node's next grant. Each token lets one run start. */
   starts: number
   /**
-   * The unused starts that the node last reported. Undefined for older versions, whose starts count when they are
-   * granted.
+   * The number of unused rate-limit tokens that the node last reported. Older releases do not report it, so their
+   * tokens count as used as soon as they are granted.
    */
   pending: number | undefined
   incarnation: number | undefined
@@ -46,7 +46,10 @@ interface Holder {
   hasRestarted: boolean
 }
 
-/** How long a node keeps a contested permit when the quotas differ by only one. */
+/**
+ * When the permits cannot be divided evenly, nodes hold the extra permit in rotation. This is how long each node keeps
+ * it.
+ */
 const TIME_SLICE_MS = 200
 /** A node that is silent for this long loses its permits, even if it is still considered live. */
 const SILENT_MS_MAX = 30_000
@@ -66,7 +69,10 @@ export class PermitPool {
   hasUnsharedStarts = false
   /** The strictest limit that any holder has reported. */
   #bound: Bound = {}
-  /** The most recent rate. Starts keep counting while no worker declares a rate, for example during a restart. */
+  /**
+   * The last declared rate limit. It is remembered so that handler starts are still counted while no worker declares a
+   * limit, for example during a restart.
+   */
   #rate: Rate | undefined
 
   /** `nextNumber` supplies grant numbers. They are never reused, even after a holder is removed. */
@@ -364,7 +370,8 @@ export class PermitPool {
       if (holder.pending === undefined) this.#windowOf(`${holder.node}/0`).add(now, given, rate)
     }
     if (waiting.every(({ startsWanted }) => startsWanted === 0)) return undefined
-    // All starts are granted but unused, so none can expire. Their holders will report when that changes.
+    // The whole rate limit is tied up in granted but unused tokens, so waiting frees nothing and no timer is needed.
+    // The holders report when they use or return the tokens.
     if (this.#windows.size === 0) return undefined
     return Math.max(now + 1, Math.min(...[...this.#windows.values()].map(window => window.nextFreeAt(rate))))
   }

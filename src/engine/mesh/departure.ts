@@ -86,7 +86,10 @@ export class Departure {
     return this.#rejoinAtNextStart(line, mustExit ? 'REMOVED' : undefined)
   }
 
-  /** The disk holds an older copy of the store, which has forgotten what this member acknowledged since. */
+  /**
+   * Stops the node because its disk holds an older copy of the store, which lacks writes that this member acknowledged.
+   * The node rejoins as a new member at its next start.
+   */
   rolledBack(line: string): void {
     this.#rejoinAtNextStart(line, 'STORE_ROLLED_BACK')
   }

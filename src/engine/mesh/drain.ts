@@ -108,7 +108,7 @@ export class Drain {
 
 // --- Resolving the argument of `carillon forget`
 
-/** A shorter partial ID is probably a typo. */
+/** The minimum length of an abbreviated node or store ID. Anything shorter is probably a typo. */
 const PARTIAL_ID_LENGTH_MIN = 6
 
 /**

@@ -157,7 +157,8 @@ export class Mesh implements MeshCalls {
         refuted: store => events.record({ type: 'refuted', store }),
         founded: ({ meshId }) => events.record({ type: 'founded', meshId }),
         refused: (code, line) => {
-          // If members are forgotten automatically, there is no operator who would restart this node.
+          // If the mesh has removed this member, prepare to rejoin after a restart. With `forgetAfter`, also stop the
+          // node so that its supervisor restarts it, because no operator is involved.
           const message =
             code === 'REMOVED' ? this.departure.removed(line, this.#autoForget !== undefined) : line
           this.#rejections.set(code, message)
@@ -331,8 +332,8 @@ export class Mesh implements MeshCalls {
     if (this.#awaitsAdmission && this.membership.isAdmitted) {
       this.#awaitsAdmission = false
       if (!isFounder) freeze.joined()
-      // Clock responses carry the freeze state. Earlier responses may predate admission or come from nodes that lacked
-      // the state.
+      // Ask the peers again whether the mesh is frozen. That state travels in the responses to clock queries, and
+      // responses from before this node joined may have lacked it.
       this.clockSkews.pollWhileMissing()
     }
     const { placement } = this
@@ -419,6 +420,7 @@ export class Mesh implements MeshCalls {
     return this.ranges.replication?.holdDeliveries(except)
   }
 
+  /** Returns an error if this node can reach fewer than half of the members. */
   inSmallerPart(): CarillonError | undefined {
     const { stores } = this.membership.view
     const live = stores.filter(({ state }) => state === 'live').length

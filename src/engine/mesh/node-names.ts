@@ -37,7 +37,7 @@ export class NodeNames {
     return name === undefined ? of : { ...of, name }
   }
 
-  /** How messages refer to the node. */
+  /** Returns the node's name for use in messages, or its shortened ID if it has no name. */
   textOf(node = this.#self): string {
     return nodeText(this.named({ node }))
   }

@@ -251,7 +251,10 @@ function isOrAre(count: number): string {
 interface MeshRejectionParts {
   readonly clock: Clock
   readonly self: string
-  /** Members rejected for their version, with the reason. They cannot stand down, so they win a tie. */
+  /**
+   * The members that this node rejects as too old, with the reason. Those releases keep running tasks regardless, so
+   * this node stops if the two sides are equal in size.
+   */
   readonly unsupported?: ReadonlyMap<string, string>
   readonly membership: {
     readonly meshId: string | undefined

@@ -67,8 +67,8 @@ export class AttemptCalls {
     const runs = all.flatMap(each => each.runs).filter(run => run.id === id)
     const isRunning = runs.some(run => run.state === 'running' && run.attempt <= attempt)
     if (!runs.some(run => supersedesAttempt(run, attempt))) return isRunning
-    // Retry until the replicas agree. A lagging replica would otherwise accept the aborted attempt's outcome as the
-    // run's result.
+    // One replica has moved past this attempt while another still shows it as running. Make the caller retry until they
+    // agree. Otherwise the worker would abort, and the lagging replica would accept the abort as the run's result.
     if (isRunning) throw notReplicatedYet(id)
     return false
   }

@@ -145,7 +145,8 @@ function spanOf(
   const until = isDateOnly(end) ? endOfDay(endAt, context.tz) : endAt
   if (since > now()) throw invalid('since', request.since, 'a time in the past')
   if (until < since) throw invalid('until', request.until, 'a time that is not before `since`')
-  // A bound that was copied from a list of runs already includes the jitter. Lists show whole seconds.
+  // `since` and `until` normally refer to times without jitter. A user may instead copy a time from a run listing,
+  // which includes the jitter and shows whole seconds. Detect that case and return the exact due time.
   const listedAt = (at: number): number | undefined => {
     if (jitter.delayMs === 0 || at < 0) return undefined
     if ([at - 1, at].some(each => endOfDay(each, context.tz) === each)) return undefined
@@ -203,7 +204,8 @@ async function createBatch(
   }
   const records = allIds.map(recordOf)
   const found = batch.map(({ at, ids }): BackfillOccurrence => {
-    // The due time of one occurrence can be the nominal time of another, so the older id counts only with a matching time.
+    // Look for an existing task under the current ID (based on the time without jitter) or the legacy ID (based on the
+    // due time). The legacy ID can belong to a different occurrence, so its time must match too.
     const record = ids
       .map(recordOf)
       .find((each, i) => each !== undefined && (i === 0 || each.definition.at === at))

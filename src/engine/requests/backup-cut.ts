@@ -63,7 +63,10 @@ export class BackupCoordinator {
       : this.#callNode<'backup-read'>(request.node, request)
   }
 
-  /** An unreachable node discards its snapshot when the snapshot expires. */
+  /**
+   * Asks all nodes to discard the backup's snapshots. Failures are ignored, because snapshots also expire by
+   * themselves.
+   */
   async close(id: string): Promise<Record<string, never>> {
     await Promise.allSettled(this.#nodes.map(node => this.#step(node, id, 'discard')))
     return {}
@@ -109,7 +112,8 @@ export class BackupCoordinator {
       return (await others.ask(node, request as CallRequest, RESPONSE_TIMEOUT_MS)) as CallResponses[M]
     } catch (error) {
       if (isCarillonError(error, 'NOT_OWNER') || isCarillonError(error, 'INVALID')) throw error
-      // Passing on another node's STORE_FAILED would stop this engine.
+      // Wrap any other error as a lost snapshot. Rethrowing a peer's STORE_FAILED would stop this engine as if its own
+      // store had failed.
       throw snapshotLost((error as Error).message)
     }
   }

@@ -113,7 +113,10 @@ async function pageOf(
   }
 }
 
-/** Strict follow-ups of at-least-once runs that wait in their own range for a commit. */
+/**
+ * Returns the at-most-once and exactly-once follow-up tasks that at-least-once runs have scheduled, and that are still
+ * waiting for their Raft commit.
+ */
 function stagedFollowUps(records: readonly LiveRecord[]): StagedItem<LiveRecord>[] {
   return stagedItems(
     records.filter(({ definition }) => isStaged(definition)),
@@ -133,7 +136,8 @@ function stagedTaskOf({ store }: PageParts, item: StagedItem<LiveRecord>): Backu
     definition,
   )
   Object.assign(record, { hlc, outbox: true })
-  // A recurring task has no first occurrence yet. Without a record, the restore computes that occurrence.
+  // Omit the internal record of a recurring task. Its first occurrence is not computed yet, and the restore computes it
+  // when the record is absent.
   return taskOf(record, listedView(store, record, !definition.recurring))
 }
 

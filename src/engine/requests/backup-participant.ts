@@ -1,4 +1,7 @@
-/** One node's part in a consistent cut (backup-cut.ts): it holds its deliveries, takes a snapshot, and serves pages of that snapshot. */
+/**
+ * One node's part in a consistent mesh-wide backup (backup-cut.ts). The node pauses (holds) the delivery of tasks to
+ * other ranges, takes a snapshot, and serves pages of that snapshot.
+ */
 
 import { waitUntil } from '../../lib/try-again.ts'
 import { isStaged, stagedItems } from '../../model/task/staged.ts'
@@ -23,11 +26,12 @@ export interface BackupParts extends PageParts {
 interface Hold {
   readonly backup: string
   readonly ranges: readonly number[]
-  /** Outbox entries from before the hold that are not acknowledged yet. */
+  /** The outbox entries that existed before deliveries were paused and are not acknowledged yet. */
   inFlight: readonly LiveRecord[]
   /** Strict changes of an earlier owner that are not applied here yet. That owner may have delivered their follow-ups. */
   readonly intents: readonly LiveRecord[]
   hasOwnershipChanged: boolean
+  /** The timer that resumes deliveries if the backup never does. */
   readonly lapse: Timer
   readonly end: () => void
 }
@@ -40,11 +44,11 @@ interface OpenSnapshot {
 
 /** How long deliveries in flight are waited for, ms. */
 export const DRAIN_MS = 4000
-/** A hold ends by itself after this long, in case its coordinator has died, ms. */
+/** Paused deliveries resume after this long, in case the node that coordinates the backup has died. */
 const HOLD_MS = 10_000
 /** A snapshot that is not read for this long is discarded, ms. */
 const IDLE_MS = 600_000
-/** A further snapshot replaces the least recently read one. */
+/** The maximum number of open snapshots. A further snapshot replaces the least recently read one. */
 const SNAPSHOTS_MAX = 4
 
 export class BackupParticipant {
@@ -109,7 +113,8 @@ export class BackupParticipant {
     const { ranges, inFlight, intents } = this.#intactHold(backup)
     if (!intents.every(intent => this.#isStored(intent)))
       throw snapshotLost('at-most-once or exactly-once tasks are moving to another node')
-    // The target may have taken its snapshot before the entry arrived, so neither snapshot would have the entry.
+    // Fail if an outbox entry was delivered after the wait ended. Its destination may have taken a snapshot before the
+    // entry arrived, so neither snapshot would contain it.
     if (!inFlight.every(entry => this.#isStored(entry)))
       throw snapshotLost('a newly scheduled task was still in transit between nodes')
     if (this.#snapshots.has(backup)) throw snapshotLost('the same snapshot was requested twice')

@@ -70,7 +70,10 @@ export class RejectedRounds {
   }
 }
 
-/** The retry round in which a call arrived. */
+/**
+ * Keeps calls in order across retries. A round is the series of calls that a sender made between two rejections. After
+ * one change is rejected, the round's later calls to that range are rejected too.
+ */
 export interface Round {
   /**
    * Returns the error for a change, or undefined if it may execute. `rejection` is the node's own reason to reject it,
@@ -81,7 +84,10 @@ export interface Round {
   checkQuery(range: number, rejection: CarillonError | undefined): CarillonError | undefined
 }
 
-/** For sessions that do not use rounds. It passes rejections through unchanged. */
+/**
+ * A round that enforces no call order, for sessions whose calls are not forwarded. It passes rejections through
+ * unchanged.
+ */
 export const NO_ROUND: Round = {
   checkChange: (_, rejection) => rejection,
   checkQuery: (_, rejection) => rejection,

@@ -324,7 +324,10 @@ export class Calls {
     )
   }
 
-  /** A readiness check reports local problems such as a full disk. A call that waits for the mesh ignores them. */
+  /**
+   * Returns a "not ready" response if a local problem, such as a full disk, blocks new work. This applies only to
+   * immediate health checks (`waitMs` is 0), and not to calls that wait for the mesh to form.
+   */
   #localNotReady({ waitMs }: { readonly waitMs: number }): CallResponses['ready'] | undefined {
     const rejection = waitMs === 0 ? this.#parts.refusal() : undefined
     return rejection && { ready: false, missing: rejection.message, isShutOut: false }

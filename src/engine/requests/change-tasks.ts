@@ -125,7 +125,8 @@ function cancel(parts: CommandParts, id: string, record: LiveRecord | undefined)
 /** Stops new occurrences until the task is resumed. Queued and running runs continue. */
 function pause(parts: CommandParts, record: LiveRecord): object {
   const answer = { id: record.id, paused: true }
-  // A new version of the pause overrides an earlier resume that has not arrived here yet.
+  // An already paused task normally needs no write. If this node may have missed a resume on another node, write the
+  // pause again so that its newer timestamp wins.
   const mayBeResumed = !isStrict(record.definition.policy) && parts.ownership.mayLackChanges(record.range)
   if (record.paused && !mayBeResumed) return answer
   if (!record.paused && record.nextAt === NEVER && !record.runs.some(run => run.state === 'waiting')) {
@@ -221,7 +222,8 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, options: Ste
       ? parts.lifecycle.steps.restartNoticesOf(run)
       : []
   change()
-  // A run that failed as poison also paused its task.
+  // If the run failed because it repeatedly crashed its process, the task was paused automatically. The retry resumes
+  // it.
   const wasPaused = record.paused && isPoison(run)
   const update = isBlocked ? recheckHeldRun(run, parts.now()) : retryManually(record, run)
   parts.store.removeResult(record)

@@ -177,7 +177,8 @@ export class Commands {
       }
       this.#finish(responder, call, request, record, applyCommand(parts, request, record), position)
     } catch (error) {
-      // The rejection is based on a draft. It holds only if the draft is committed and the epoch is still current.
+      // For an at-most-once or exactly-once task, the error may rest on uncommitted state. Send it only after that
+      // state has committed and Raft has confirmed that this node is still the owner.
       if (position.strict.size === 0 || !isCarillonError(error)) throw error
       this.#parts.commitLog().committed(position, failure => {
         if (failure !== undefined) responder.refuse(call, failure)
@@ -194,7 +195,8 @@ export class Commands {
     answer: object,
     position: LogPosition,
   ): void {
-    // The response about a task whose end is only proposed must not enter the request log.
+    // Store the response for deduplication. Skip that for an at-most-once or exactly-once task whose record is gone,
+    // because the removal may not be committed yet.
     if (position.strict.size === 0 || record?.gone === false)
       this.#recordRequest(record, { caller, n, answer: JSON.stringify(answer) }, madeAt)
     if (record !== undefined) position.addAll(record.range, record.dots)

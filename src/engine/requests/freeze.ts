@@ -48,6 +48,7 @@ interface FreezeParts {
 interface ExchangeResult {
   /** The responses of the nodes that confirmed the current state, starting with this node. */
   readonly confirmed: readonly FreezeReport[]
+  /** The nodes that did not confirm the current state. */
   readonly silent: readonly string[]
 }
 
@@ -116,6 +117,7 @@ export class Freeze implements FreezeCalls {
     return this.#awaitsMeshState
   }
 
+  /** Whether this node has waited long enough for the mesh's freeze state that users should be warned. */
   get waitsForWord(): boolean {
     return this.#awaitsMeshState && this.#parts.clock.monotonic() - this.#joinedAt >= STATE_WAIT_WARNING_MS
   }
@@ -125,7 +127,10 @@ export class Freeze implements FreezeCalls {
     return this.#awaitsMeshState || this.#parts.mesh()?.nodes.length === 0
   }
 
-  /** The freeze field of this node's clock responses. */
+  /**
+   * This node's freeze state, in the form that is attached to its responses to clock queries. `unheard` means that the
+   * node does not know the mesh's state yet.
+   */
   get word(): Pick<CallResponses['clock'], 'freeze'> {
     if (this.#isStateForeign) return { freeze: 'unheard' }
     return this.#state === undefined ? {} : { freeze: this.#state }
@@ -255,8 +260,8 @@ export class Freeze implements FreezeCalls {
 }
 
 /**
- * Counts running attempts from both sides. The owner counts a run from dispatch, and the worker counts it until the
- * handler returns, even after an abort.
+ * Returns the number of running attempts in the mesh, as the larger of two totals. Owners count a run from its
+ * dispatch. Workers count it until the handler returns, even after an abort.
  */
 function runningIn({ confirmed: told }: ExchangeResult): number {
   const sum = (of: (each: FreezeReport) => number): number =>

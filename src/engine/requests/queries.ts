@@ -247,7 +247,8 @@ export class Queries {
     const parsedRunId = parseRunId(id)
     const taskId = parsedRunId?.taskId ?? id
     const record = await this.#load(taskId)
-    // The caller waits until `position` is committed. A run that has left its record is already on all replicas.
+    // Add the run's final change to `position`, so that the caller can wait for its commit before responding. Runs that
+    // were already pruned from the record need no wait, because all replicas have them.
     for (const run of (record ?? this.#store.stored(this.#store.rangeOf(taskId), taskId))?.runs ?? [])
       if (parsedRunId === undefined || run.instant === parsedRunId.instant) position.addEnd(run)
     if (parsedRunId === undefined && record !== undefined) {
@@ -277,8 +278,8 @@ export class Queries {
   }
 
   /**
-   * Reads the result from a finished strict record. This precedes the history lookup, during which the record could
-   * leave memory.
+   * Returns the result of an at-most-once or exactly-once task whose finished record is still in memory. Call this
+   * before the asynchronous history lookup, during which the record could be evicted.
    */
   #strictEnd(taskId: string, instant: number | undefined): RunView | undefined {
     const record = this.#store.stored(this.#store.rangeOf(taskId), taskId)
@@ -395,7 +396,8 @@ function hasWaitingWorkflow({ open }: TaskView): boolean {
 
 function taskPredicate({ state, name, tag, tenant, key, whole }: TaskFilter): (task: TaskView) => boolean {
   const isKeyed = key === undefined ? undefined : keyPredicate(key)
-  // Ended tasks keep their records for their keys. Released versions list those with a long `keyTtl`, and callers may depend on that.
+  // Hide finished tasks that are retained only for deduplication. Tasks with a long `keyTtl` stay visible, because
+  // earlier releases listed them.
   const isDone = (task: TaskView): boolean =>
     isHiddenAsEnded(task, { state, tag, key }) &&
     (task.policy.backfill !== undefined || (task.keyTtlMs !== undefined && task.keyTtlMs <= KEY_TTL_MS))

@@ -186,7 +186,7 @@ export class RequestRouter implements SessionHost {
     else {
       commitLog().committed(position, (error, copies) => {
         const finalResults = error === undefined ? results : withCommitError(results, count, error)
-        // A deduplicated request may have no change to count, but this node has a copy.
+        // Report at least one replica. A duplicate request may have written nothing, but this node does store the task.
         const respond = (): void => responder.scheduled(finalResults, Math.max(1, copies))
         // Delaying the response applies backpressure, because callers limit their calls in flight.
         if (error === undefined && store.isBehind) this.#delayedResponses.push(respond)

@@ -46,7 +46,8 @@ export function restore(
   const { id } = request
   const given = definitionOf(request)
   if (existing !== undefined) {
-    // Only `schedule` can move an id between committed and directly written changes.
+    // In a mesh, a restore cannot switch an existing task between at-least-once and a stronger guarantee, because they
+    // commit differently. Leave the task unchanged.
     if (parts.ownership.isShared && isStrict(existing.definition.policy) !== isStrict(given.policy))
       return { answer: { id, status: 'known' }, record: undefined }
     const failed = failedRun(existing)
@@ -150,7 +151,8 @@ function create(
   if (existing !== undefined) lifecycle.disarm(existing)
   const failed = isTaskFinished(record) && !isSame ? failedRun(record) : undefined
   if (failed !== undefined) redrive(record, failed, now())
-  // Listings look up the last run of a recurring task only if its record has changed since its definition.
+  // Journal the state that the creation does not include. Recurring tasks always get this update, because listings look
+  // up a task's last run only if its record has changed since it was created.
   if (record.runs.length > 0 || record.paused || record.rev > 1 || definition.recurring)
     store.updated(record, {
       times: true,

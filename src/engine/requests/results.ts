@@ -56,15 +56,16 @@ export class ResultCalls {
   }
 
   /**
-   * Handles a run that ended on this node. If `isInherited`, an earlier tenure proposed the outcome, and that tenure's
-   * process emits the event.
+   * Emits the events of a finished run and responds to the callers that await it. If `isInherited`, the outcome was
+   * produced under an earlier ownership term, and only the process that produced it emits the events.
    */
   ended(record: LiveRecord, run: LiveRun, isInherited: boolean): void {
     const { events, store } = this.#parts
     if (events.failureReader !== undefined) reportFailure(events.failureReader, record, run)
     if (!isInherited || store.mesh.drafts.undecided.takeEnd(record.range, run))
       return this.#announce(record, run)
-    // The proposing process may have crashed, so report a possible gap in the events.
+    // Another process should have emitted this event but may have crashed, so tell subscribers that an event may be
+    // missing.
     events.watcher?.countDropped(record.definition.name)
     this.#resolveWaiters(record, run)
   }
@@ -157,7 +158,8 @@ export class ResultCalls {
   /** Responds with the result of a task or run. Without `wait`, an unfinished run gets `run: null`. */
   async answer(responder: Responder, call: number, id: string, wait: boolean, round: Round): Promise<void> {
     this.#parts.check(id, round)
-    // The caller may have proposed a new generation of the task. The end of the previous one is not what it waits for.
+    // Wait for the task's uncommitted changes first. If the caller has just recreated the task, it must not get the
+    // previous task's result.
     const decided = (): Promise<unknown> | undefined => this.#parts.store.decided(idOf(id))
     const proposed = decided()
     if (proposed !== undefined) await proposed

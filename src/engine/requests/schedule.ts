@@ -120,7 +120,7 @@ export class ScheduleCalls {
     const { requests } = this.#parts.store
     let results: Array<ScheduleResult | undefined> | undefined
     let from = -1
-    let to = -2 // Not -1, or request 0 would extend the empty interval.
+    let to = -2 // Start at -2, because with -1 request number 0 would appear to continue an interval.
     let answer: string | undefined
     for (let i = 0; i < definitions.length; i++) {
       const definition = definitions[i] as Definition
@@ -189,7 +189,10 @@ export class ScheduleCalls {
     }
   }
 
-  /** While an id has a strict record, a definition with any guarantee needs a commit. */
+  /**
+   * Returns the range and definition that decide whether this call needs a Raft commit. If the ID already belongs to an
+   * at-most-once or exactly-once task, that task decides, whatever the new guarantee is.
+   */
   #subjectOf(definition: Definition): OwnedTask {
     const { store } = this.#parts
     const task = { range: store.rangeOf(definition.id, definition.range), definition }
@@ -232,7 +235,8 @@ export class ScheduleCalls {
     const { isProposing, isBypassed } = store.mesh.drafts
     if (isProposing || isBypassed || !isStrict(definition.policy)) this.#create(definition)
     else {
-      // The completion of an at-least-once run does not wait for a commit, so the holder of the epoch creates the task later.
+      // The follow-up needs a Raft commit, but its at-least-once parent run does not wait for one. Store the definition
+      // now, and let the range's owner create the task later.
       const item = {
         kind: 'follow-up',
         key: `${keyPart(this.#parts.hlc())}-${hashText(definition.id)}`,
@@ -243,7 +247,10 @@ export class ScheduleCalls {
     return undefined
   }
 
-  /** The follow-up was requested before. If it is a child, it may have reported its end to another generation of its parent. */
+  /**
+   * Handles a duplicate request for a child task by asking the child to report its outcome again. The first report may
+   * have gone to an earlier instance of the parent task.
+   */
   #inquire(definition: Definition, source: number): LiveRecord | undefined {
     const [inquiry] = inquiriesFor(definition, this.#parts.now())
     return inquiry && this.followUp(inquiry, source)
@@ -306,7 +313,10 @@ export class ScheduleCalls {
     return position
   }
 
-  /** An invalid follow-up would fail on every retry, so it counts as delivered. */
+  /**
+   * Creates a follow-up task, or drops it if it is invalid. Reporting the error would only make the sender retry
+   * forever.
+   */
   #createOrDiscard(definition: Definition, position: LogPosition): void {
     try {
       this.#create(definition, position)
@@ -321,7 +331,8 @@ export class ScheduleCalls {
     if (ownership().rejection(source) !== undefined) return
     for (const record of store.outboxOf(source)) {
       if (record.id !== id) continue
-      // The removal of a strict follow-up is committed, because its receipt relies on that.
+      // For an at-most-once or exactly-once follow-up, commit the removal through Raft. The receiver drops its
+      // deduplication receipt on the strength of that removal.
       const task = { range: source, definition: record.definition }
       if (ownership().ownsTask(task))
         store.mesh.drafts.together(task, () => store.updated(record, { times: true, dropped: true }))
@@ -433,8 +444,10 @@ export class ScheduleCalls {
     const isSingleUseId = definition.isGenerated || isFollowUpId(definition.id)
     const floor = isSingleUseId ? Number.NEGATIVE_INFINITY : ownership().generationMin(range)
     const mayCollide = !isSingleUseId && ownership().mayLackChanges(range, 0)
-    // A call may wait for a failover. By the owner's clock, its generation is above any that the isolated former owner created meanwhile.
-    // With only one possible owner, the retry of a lost creation gets the same generation, so an attempt at a client can continue.
+    // The generation number derives from the creation time. If another owner may have created the same ID during a
+    // partition, use this node's clock, so that a call which waited for a failover gets the higher number. Otherwise
+    // use the caller's time, so that a retried creation gets the same number and an attempt that is running on a client
+    // stays valid.
     const createdAt = mayCollide ? now() : definition.madeAt
     const earliest = Math.max(Math.floor(createdAt), lifeMin, floor)
     const life = mayCollide ? distinctGeneration(earliest, definition) : earliest

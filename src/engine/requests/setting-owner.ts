@@ -69,7 +69,8 @@ export class SettingRecords {
   async read({ id, known }: ReadRequest): Promise<CallResponses['setting']> {
     checkedName(id)
     const record = await this.#load(id)
-    // A caller that has a cached copy will send any missing entries to this owner.
+    // If only other replicas have the setting, make the caller retry. A caller with a cached copy need not wait,
+    // because it will send the missing entries to this owner.
     if (record === undefined && known === undefined && (await this.#existsOnReplicas(id)))
       throw notReplicatedYet(id)
     const text = settingText(settingOf(record))

@@ -52,6 +52,7 @@ interface CachedSetting {
   hash: string | undefined
   readonly listeners: Set<SettingListener>
   readonly polls: LongPolls
+  /** Whether a fetch from the owner is in flight. */
   isAsking: boolean
   /** Whether the setting may have changed since the current fetch began. */
   isStale: boolean

@@ -52,7 +52,8 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
   const instants = unskippedOf(parts, record)
   const next = definition.hasExtendedSchedule ? exceptions.upcoming(record) : record.nextAt
   let span = at === undefined ? undefined : parseSpan(at, tz ?? zoneNameOf(schedule), parts.now())
-  // Earlier releases stored skipped days without the jitter.
+  // If an undo matches a stored skip exactly, do not shift it by the task's jitter. Earlier releases stored skipped
+  // days without that shift.
   const isStored = undo === true && before.some(({ from, to }) => from === span?.from && to === span.to)
   if (span !== undefined && !isStored)
     span = dueSpanOf(span, new Jitter(definition, exceptions.of(definition)), instants)
@@ -132,7 +133,10 @@ function parseSpan(at: number | string, tz: string, now: number): Skip {
   return { from, to: last === undefined ? from : localToInstant(Date.parse(last) + DAY_MS, tz) - 1 }
 }
 
-/** Users name occurrences by their nominal times. A skip stores due times. */
+/**
+ * Shifts a skipped period by the task's jitter. Users give the times without jitter, but skips store the times at which
+ * runs are actually due.
+ */
 function dueSpanOf({ from, to }: Skip, jitter: Jitter, instants: Recurrence): Skip {
   if (from < to)
     return { from: jitter.boundaryOf(from, instants), to: jitter.boundaryOf(to + 1, instants) - 1 }

@@ -175,7 +175,8 @@ export async function withLastRuns(
     from += step
     left = left.filter(({ view, kept }) => kept.length > from && !hasCompleted(found.get(view.id)))
   }
-  // A record that was copied or restored here lists no runs. If its task was only ever triggered, it has no `lastAt` either.
+  // Fall back to the run history for tasks that may have run but list no recent results, as after a range copy or a
+  // restore. A task that was only triggered manually has no `lastAt`, so any change to its record counts too.
   const unlisted = recurring.filter(
     ({ view, kept, times }) =>
       kept.length === 0 && (view.lastAt !== null || hasChangedSinceDefinition(times)),

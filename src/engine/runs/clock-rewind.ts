@@ -132,14 +132,16 @@ export class ClockRewind {
     }
     const next = lifecycle.occurrences.recurrence(record)?.next(now) ?? NEVER
     if (next < from || next >= until || record.lastAt < until) return
-    // An earlier rewind added this skip, and some of the missed occurrences have run since then.
+    // Do not rewind the task twice. This skip shows that it was already rewound, and some of the missed occurrences may
+    // have run since.
     if (schedule.skips?.some(skip => skip.from <= until && until <= skip.to) === true) return
-    // The owner lacks the history entry if it was down or unreachable at the time.
+    // Only the owner can rewind the task. Send it the history entry, which it lacks if it was unreachable when the
+    // occurrences were missed.
     if (!ownership().owns(record.range)) {
       const run = { kind, value, place: encodePosition(historyPositionOf(missed)) }
       return store.history.runHistory?.onNotesWritten([], [{ range: record.range, run }])
     }
-    // The new skip would drop a run that has not started yet.
+    // Postpone the rewind while a run is queued, because the skip added below would discard that run.
     const hasQueuedRun = record.runs.some(
       run => run.state === 'queued' && run.attempt === 0 && run.steps === undefined && record.isOpen(run),
     )

@@ -25,7 +25,10 @@ interface Tenures {
 export class LogPosition {
   /** The latest change of each writer (actor), by range. */
   readonly dots = new RecentMap<number, Dot[]>()
-  /** The tenures whose proposals must be published before the position counts. */
+  /**
+   * The ranges (as ownership terms) whose pending Raft commits must complete before this position counts as committed.
+   * Only at-most-once and exactly-once tasks add entries.
+   */
   readonly strict = new Set<Tenure>()
   readonly #tenures: Tenures | undefined
 
@@ -42,7 +45,8 @@ export class LogPosition {
   /** Adds the change that ended an at-least-once run. The end of a strict run is committed before it becomes visible. */
   addEnd({ record, state, actor }: LiveRun): void {
     if (!isRunEnd(state) || isStrict(record.definition.policy)) return
-    // After an interrupted range copy, only the latest dots of a record can still be confirmed.
+    // Wait for the writer's latest change to the record instead of the exact change that ended the run. After an
+    // interrupted range copy, replicas can confirm only the latest one.
     const dot = record.dots.find(each => each.actor === actor)
     if (dot !== undefined) this.addAll(record.range, [dot])
   }
@@ -68,7 +72,10 @@ export class LogPosition {
   }
 }
 
-/** Keeps the later dot for the actor. Avoids allocations, because a bulk call invokes this once per task. */
+/**
+ * Adds a change ID (dot) to the list, keeping only the highest sequence number per writer. Avoids allocations, because
+ * a bulk call invokes this once per task.
+ */
 function mergeDot(known: Dot[], dot: Dot): void {
   let at = 0
   while (at < known.length && (known[at] as Dot).actor !== dot.actor) at++
@@ -96,7 +103,10 @@ export interface CommitLog {
   deliverFollowUps(record: LiveRecord, followUps: readonly LiveRecord[]): void
 }
 
-/** Calls `act` immediately. For a draft, calls it once the changes of this turn are published, and never if they are discarded. */
+/**
+ * Runs a side effect of a change to the record. Normally `act` is called immediately. If the record's changes need a
+ * Raft commit, `act` is called after the commit, and never if the changes are discarded.
+ */
 export function oncePublished({ tenure }: LiveRecord, act: () => void): void {
   if (tenure === undefined) act()
   else
@@ -227,12 +237,16 @@ export class CommitWait {
   }
 }
 
-// --- Late events. A change may fail to commit in time, for example during a database outage or a network partition.
-// The caller gets an unknown outcome, but the change's event waits and is emitted if the change commits later. An
-// abandoned event counts as dropped, so watchers see a gap. A strict change's event is abandoned when its tenure ends,
-// because the next epoch holder may emit it.
+// --- Events that wait for a slow commit
+//
+// A commit can time out, for example during a database outage. The change's event is then held, and emitted if the
+// change commits later. An abandoned event counts as dropped, so subscribers see a gap. For changes that need Raft, the
+// event is abandoned when this node loses ownership, because the next owner may emit it.
 
-/** Limits memory use, because each waiting event holds a run view. */
+/**
+ * The maximum number of events that wait for a delayed commit. This bounds memory, because each event holds a copy of
+ * its run.
+ */
 const WAITING_EVENTS_MAX = 10_000
 /** How many times an event waits for its commit. Each wait lasts a few seconds. */
 const COMMIT_WAITS_MAX = 1000

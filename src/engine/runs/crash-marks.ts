@@ -26,7 +26,10 @@ const QUARANTINED_BODY = bodyOf({
   code: CODE,
 })
 
-/** Sets or clears the mark which records that the run started in quarantine. */
+/**
+ * Sets or clears the flag that the run is executing in isolation after a crash. If the process crashes again while the
+ * flag is set, this run is blamed.
+ */
 export function setCrashMark(run: LiveRun, isQuarantined: boolean): void {
   if (run.isFenced) return
   run.fence = isQuarantined ? CRASH_MARK.isolated : CRASH_MARK.none
@@ -56,8 +59,8 @@ export function wasLost({ body }: LiveRun): boolean {
 }
 
 /**
- * Returns true if the latest attempt was lost in quarantine. A requeued attempt does not count, and still has the error
- * written at its start.
+ * Whether the run's latest attempt was lost while it ran in isolation after an earlier crash. An attempt that was
+ * merely requeued does not count. It still has the placeholder error written at its start.
  */
 export function wasLostInQuarantine(run: LiveRun): boolean {
   if (!hasCrashMark(run) || run.body.length === 0) return false

@@ -45,18 +45,22 @@ export interface RecoveryParts extends EngineContext {
 }
 
 /**
- * Maximum runs that wait in quarantine only because they may have started. Further runs start as soon as their start is
- * committed. A higher value delays more tasks after a busy process crashes. A lower value may miss the poison run.
+ * The maximum number of runs that queue for one-at-a-time execution only because they were due during a crash. Further
+ * runs start without isolation. A higher value delays more tasks after a crash. A lower value may miss the run that
+ * caused it.
  */
 const UNCONFIRMED_SUSPECTS_MAX = 100
 
 /**
- * From this attempt on, the crash mark is committed together with the start. This stops a handler that repeatedly kills its process before
- * an unacknowledged mark has left the node.
+ * From this attempt number on, the flag that blames the run for a crash is committed before the handler starts. Earlier
+ * attempts only send the flag, so a handler that crashes immediately could escape blame.
  */
 const COMMITTED_MARK_ATTEMPT = 4
 
-/** Event loop iterations that the network adapter gets to write a crash mark to its sockets. */
+/**
+ * The number of event loop iterations to wait before starting a suspect run, so that its crash flag reaches the network
+ * first.
+ */
 const SEND_ITERATIONS = 3
 
 export class Recovery implements RunGate<LiveRun> {
@@ -68,7 +72,10 @@ export class Recovery implements RunGate<LiveRun> {
   readonly #ranMs = new WeakMap<LiveRun, number>()
   /** Runs whose lost attempt does not count against them, for example because only a connection failed. */
   readonly #excused = new WeakSet<LiveRun>()
-  /** Runs for a worker on another machine. They may never arrive and cannot kill this process, so their mark waits for the worker's report. */
+  /**
+   * Suspect runs that go to a worker on another machine. They can be blamed for a crash only once the worker reports
+   * their start, because they may never arrive.
+   */
   readonly #blamedOnEntry = new WeakSet<LiveRun>()
   /** The run that is blamed if the process dies now. */
   #suspect: LiveRun | undefined
@@ -123,8 +130,8 @@ export class Recovery implements RunGate<LiveRun> {
   }
 
   /**
-   * Records that a lost attempt is no evidence of a crash. The run is still quarantined, but its next attempt gets no
-   * crash mark.
+   * Records that the attempt was lost for a reason other than a crash. The run is still retried in isolation, but will
+   * not be blamed if that attempt is lost too.
    */
   excuseLoss(run: LiveRun): void {
     setCrashMark(run, false)
@@ -188,7 +195,8 @@ export class Recovery implements RunGate<LiveRun> {
     const isSuspect = counts && !this.#blamedOnEntry.has(run)
     startAttempt(run, this.#parts.now())
     run.journaledAttempts = run.attempt
-    // On a standalone node the commit is one sync, which a separate mark would need too.
+    // On a standalone node, write the crash flag together with the start. Writing it afterwards would only add a second
+    // disk sync.
     const isStandalone = !this.#parts.ownership().isShared
     const isMarkCommitted = isSuspect && (isStandalone || run.roundAttempts >= COMMITTED_MARK_ATTEMPT)
     if (isMarkCommitted) this.#blame(run)
@@ -215,7 +223,10 @@ export class Recovery implements RunGate<LiveRun> {
     setCrashMark(run, true)
   }
 
-  /** Calls back as soon as the crash mark outlives this process. Any longer wait is time in which an unrelated crash blames the run. */
+  /**
+   * Calls back once the flag that blames the run would survive a crash: after it is sent to a peer, or else synced to
+   * disk. Waiting longer would raise the chance that an unrelated crash is blamed on the run.
+   */
   #afterMarkSent(record: LiveRecord, done: () => void): void {
     const { clock, hasLivePeer, requestTurnEnd, store } = this.#parts
     const deferred = (left: number): void => (left === 0 ? done() : clock.defer(() => deferred(left - 1)))
@@ -236,13 +247,17 @@ export class Recovery implements RunGate<LiveRun> {
   }
 
   #clear(run: LiveRun): void {
-    // If a concurrent attempt has won the merge, the stored crash mark belongs to that attempt.
+    // Leave the crash flag alone if another node's concurrent attempt has superseded this one, because the flag belongs
+    // to that attempt.
     if (this.#parts.lifecycle.writer.isOutranked(run)) return
     this.clearSuspicion(run)
     if (this.#mayWrite(run)) this.#write(run)
   }
 
-  /** A former owner still writes the state of an at-least-once attempt that it dispatched. */
+  /**
+   * Whether this node may journal the run's state. The owner may. So may a former owner that is still running an
+   * at-least-once attempt of the run.
+   */
   #mayWrite({ record, place, isFenced }: LiveRun): boolean {
     return !record.gone && (this.#owns(record) || (place === 'sent' && !isFenced))
   }

@@ -205,7 +205,8 @@ export class OrderedTasks {
       const first = firstOf(sequence)
       if (first === undefined && sequence.active.length === 0) this.#forget(sequence)
       if (first === undefined || sequence.active.length >= first.width) continue
-      // Cap the time at the loader's reach, because the clock may have been set back since the task became due.
+      // Wait until all earlier tasks have been loaded from the index. Require no more than the loader currently looks
+      // ahead, because the clock may have been set back since the task became due.
       if (!isRead(sequence.range, Math.min(first.at, horizon.reach)) || !horizon.isScanned(sequence.range)) {
         notRead.add(sequence)
         continue

@@ -1,4 +1,8 @@
-/** Applies a user's change that a task inherits from a superseded generation (model/task/inheritance.ts). Applying a change twice has no further effect. */
+/**
+ * When both sides of a partition create the same task, one version supersedes the other. This file carries user
+ * actions, such as a pause or a trigger, over to the surviving version (model/task/inheritance.ts). Applying an action
+ * twice has no further effect.
+ */
 
 import { isCarillonError } from '../../errors.ts'
 import { embeddedDefinition, shareRequest } from '../../model/task/inheritance.ts'
@@ -80,9 +84,9 @@ export function reopen(
     return undefined
   if (ended.some(({ run }) => run.instant === inheritance.instant)) return undefined
   const life = distinctGeneration(last.life + 1, definition)
-  // `firstLife` keeps the id of the run.
+  // Copy `firstLife`, so that the triggered run keeps the ID that its caller received.
   const record = new TaskRecord<LiveRun>(parent.task, last.range, life, last.firstLife, definition)
-  // Only later revisions of a one-off task are stored with their next time.
+  // Use revision 2, because the stored form of a one-off task's first revision omits `next`.
   record.rev = 2
   record.next = NEVER
   record.hlc = hlc()

@@ -115,7 +115,7 @@ export class Lifecycle implements FeatureLifecycle {
     const record = store.workingCopyOf(given)
     if (record !== given && isTaskFinished(given)) this.expiry.update(given)
     if (!ownership().ownsTask(record)) {
-      // This node may own the task by the time it expires.
+      // Compute a finished task's expiry even on a replica, because this node may be the owner by then.
       if (isTaskFinished(record) && record.expiresAt === NEVER) this.expiry.update(record)
       this.hooks.standby(record)
       return host.recordCache.rearm(record)
@@ -203,7 +203,7 @@ export class Lifecycle implements FeatureLifecycle {
 
   // --- 3. A worker runs an attempt
 
-  /** Starts an attempt that needs no claim. */
+  /** Starts an ordinary at-least-once attempt, whose start does not have to be committed first. */
   startAttempt(run: LiveRun): void {
     const { record } = run
     invariant(this.context.ownership().ownsTask(record), 'a run is started by the owner of its range only')
@@ -247,7 +247,10 @@ export class Lifecycle implements FeatureLifecycle {
     store.journal.endLazy(before)
   }
 
-  /** This method and `#endWith` keep their closures out of the hot path, where V8 would allocate a context for each run. */
+  /**
+   * Completes the run and creates its follow-up tasks atomically. This and `#endWithFollowUps` are separate methods so that
+   * their closures cause no allocation for runs without follow-ups.
+   */
   #completeWith(followUps: readonly Uint8Array[], run: LiveRun, at: number, body: Uint8Array): void {
     this.writer.writeWithFollowUps(run, followUps, () => this.end(run, 'completed', at, body))
   }

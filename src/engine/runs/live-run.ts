@@ -78,6 +78,7 @@ export class LiveRun extends Run implements DueRun {
     return this.record.definition.trace
   }
 
+  /** Whether the attempt's start must be committed before dispatch, because of the guarantee or an earlier crash. */
   get strict(): boolean {
     return this.isFenced || (this.precaution !== 'none' && this.place !== 'sent')
   }
@@ -98,7 +99,8 @@ export class LiveRun extends Run implements DueRun {
  */
 export function continueRunning(run: LiveRun): void {
   run.state = 'running'
-  // The other node may have returned its attempt. A running run needs an attempt that this node can return too.
+  // Count one more start. Normally it goes into `returned`, which uses no retry. If the other node reverted the only
+  // attempt, restore that attempt, because a running run must have at least one.
   if (run.roundAttempts === 0) run.attempt++
   else run.returned++
   run.dispatchedStartCount = run.startCount

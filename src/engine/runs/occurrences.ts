@@ -76,7 +76,8 @@ export class Occurrences {
     if (!recurring && !isSkipped) return true
     if (record.paused || record.nextAt > now || this.#parts.hasWorker(queue)) return true
     if (!isSkipped && this.#runsAwaitingWorker(record).length === 0) return true
-    // Replace a wait that began for an earlier occurrence, which another node has handled since.
+    // Record when the wait for a worker began. Overwrite a time left over from an earlier occurrence, which another
+    // node has handled since.
     if ((this.#waitingSince.get(record) ?? 0) < record.next) this.#waitingSince.set(record, now)
     return false
   }
@@ -87,7 +88,8 @@ export class Occurrences {
     const { exceptions } = this.#parts
     if (hasExtendedSchedule && !exceptions.isDue(record, now)) return
     const recurrence = hasExtendedSchedule ? exceptions.recurrence(record) : this.recurrence(record)
-    // A run that was waiting for a worker counts among the missed occurrences.
+    // If an earlier run is still queued because no worker was up, apply the misfire policy to it together with the
+    // occurrences missed since.
     const waitingSince = this.#waitingSince.get(record)
     if (waitingSince !== undefined) this.#waitingSince.delete(record)
     if (recurrence !== undefined && waitingSince !== undefined && this.#runsAwaitingWorker(record).length > 0)
@@ -266,7 +268,8 @@ export function mustWait(run: LiveRun): boolean {
   const { runs, definition } = run.record
   const { overlap } = definition.policy
   if (overlap === 'allow') return false
-  // A strict run that is `running` but not dispatched has an attempt left over from an earlier epoch.
+  // An at-most-once or exactly-once run in the `running` state is active even if this node did not dispatch it. It was
+  // started under an earlier ownership term.
   const isActive = ({ place, isFenced, state }: LiveRun): boolean =>
     place !== 'idle' || (isFenced && state === 'running')
   const others = runs.filter(other => other !== run && isActive(other))

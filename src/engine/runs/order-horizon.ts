@@ -1,9 +1,10 @@
 /**
- * Keeps `inOrder` tasks in order when the clock is set back. Tasks that were accepted before the step carry timestamps in the future, so
- * new tasks would sort before them, and the due loader would not read them from the index.
+ * Keeps `inOrder` tasks in order when the clock is set back. Tasks accepted before the change then have timestamps in
+ * the future. New tasks would sort before them, and the due loader would not read them from the index.
  *
- * This class tracks the greatest stamp of each range, so that new tasks get greater ones. When that stamp lies beyond the due loader's
- * reach, it scans the index up to the stamp before any task of the range gets a turn. An upper bound of the due times is stored for the next start.
+ * This class tracks the highest timestamp in each range, so that new tasks get higher ones. If earlier tasks lie beyond
+ * the due loader's lookahead, it scans the index for them before any ordered task of the range starts. An upper bound
+ * of the due times is stored for the next startup.
  */
 
 import { isCarillonError, isTransientStoreError } from '../../errors.ts'
@@ -38,7 +39,10 @@ export class OrderHorizon {
   /** The latest unfinished index scan of each range. */
   readonly #scans = new Map<number, Promise<void>>()
   #lastScan: Promise<void> = Promise.resolve()
-  /** The latest due time of an immediate task that this process has seen, and the stored upper bound of it. Epoch ms. */
+  /**
+   * The latest due time among the FIFO tasks that were scheduled to run immediately, in epoch ms. The next field is its
+   * persisted upper bound.
+   */
   #latestAt = 0
   #storedAt = 0
   #hasStarted = false
@@ -56,7 +60,7 @@ export class OrderHorizon {
     const wasSetBack = this.#isOutOfReach(this.#storedAt)
     if (wasSetBack) for (let range = 0; range < ranges; range++) await this.#scan(range, this.#storedAt)
     this.#hasStarted = true
-    // Lowering the stored bound lets later restarts skip the scan.
+    // Save the current bound. After the clock was set back this may lower it, which lets later restarts skip the scan.
     if (wasSetBack || this.#latestAt > this.#storedAt) this.#saveBound()
   }
 
@@ -82,7 +86,10 @@ export class OrderHorizon {
     return this.#stamps.get(range) ?? 0
   }
 
-  /** This node now owns the range. As a replica it may have evicted tasks that the due loader will not read again. */
+  /**
+   * Called when this node acquires the range. If the clock was set back, scans the index for FIFO tasks that now appear
+   * too far in the future for the due loader to read.
+   */
   acquired(range: number): void {
     if (!this.#stamps.has(range) || !this.#isOutOfReach(this.#latestAt)) return
     const scan = this.#lastScan
@@ -116,7 +123,7 @@ export class OrderHorizon {
         ? 0
         : parseChecksummedJson(bytes, 'the saved timestamp for inOrder tasks', Number)
     } catch (error) {
-      // A scan of the whole index replaces a damaged bound.
+      // The saved timestamp is corrupt. Returning NEVER makes the caller scan the whole index instead.
       if (isCarillonError(error, 'STORE_CORRUPT')) return NEVER
       throw error
     }

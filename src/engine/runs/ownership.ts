@@ -24,7 +24,10 @@ export interface Ownership {
   isInDoubt(range: number): boolean
   /** Returns true if this node may start runs and change tasks in the range. */
   owns(range: number): boolean
-  /** Like `owns`, but for one task. A strict task also requires this node to hold the range's epoch. */
+  /**
+   * Like `owns`, but for one task. An at-most-once or exactly-once task also requires that Raft has confirmed this node
+   * as the owner.
+   */
   ownsTask(task: OwnedTask): boolean
   /** Returns the error that prevents this node from changing the range's tasks, if any. */
   rejection(range: number): CarillonError | undefined

@@ -66,16 +66,16 @@ export class Reconciliation {
   }
 
   /**
-   * `seen` is the version vector of the replica that had the winner. If that replica has seen the loser, the loser is
-   * only a stale copy.
+   * Queues the repairs needed when one instance of a task (`winner`) replaces another (`loser`). `seen` is the version
+   * vector of the replica that had the winner. If that replica had already seen the loser, the loser is merely stale.
    */
   #superseded(loser: LiveRecord, winner: LiveRecord, seen: VersionVector | undefined): void {
     const { now, requestWindowMs } = this.#parts
     const inherits = areConcurrent(loser, winner)
     const inquires = loser.definition.extras?.parent?.life !== winner.definition.extras?.parent?.life
     if (!(inherits || inquires)) return
-    // That replica may have received the cancellation without the creation, in which case it could not recognize the
-    // retried request.
+    // A stale loser needs no repair, with one exception: a retried request recreated a cancelled task. That happens if
+    // the replica received the cancellation without the original creation, and so could not deduplicate the retry.
     if (seen?.coversAll(loser.dots) === true && !revivesCancelled(loser, winner, requestWindowMs)) return
     this.#add(loser, {
       record: winner,
@@ -86,7 +86,10 @@ export class Reconciliation {
     })
   }
 
-  /** Within a batch, a side's last definition replaces its earlier ones. */
+  /**
+   * Queues a repair for concurrent changes to one task. If a batch has several conflicts for the task, the latest
+   * definitions are used.
+   */
   #conflicted(record: LiveRecord, { hasCancel, definitions }: Conflict): void {
     if (record.gone || isStrict(record.definition.policy)) return
     const earlier = this.#pending.get(record)?.conflict
@@ -98,7 +101,10 @@ export class Reconciliation {
     })
   }
 
-  /** The awaited task may have completed on this side, and its record may be gone, before the `waits` mark has arrived. */
+  /**
+   * Handles a `when` subscription that arrives late, for example after a partition. If the awaited task has completed
+   * since the subscription was made, sends the missed completion to the subscriber.
+   */
   #markArrived(record: LiveRecord, copy: CopyVectors | undefined): void {
     const { store, ownership, now } = this.#parts
     const writtenAt = record.hlc / 1000
@@ -123,7 +129,7 @@ export class Reconciliation {
       const runs = await store.endedRuns(id, record, RUNS_READ_MAX)
       return runs.find(({ run }) => run.state === 'completed')
     } catch (error) {
-      // The other replicas make the same repair.
+      // Skip the repair if the store is temporarily unavailable, because the other replicas make the same repair.
       if (isTransientStoreError(error)) return undefined
       throw error
     } finally {

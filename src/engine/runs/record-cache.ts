@@ -76,7 +76,8 @@ export class RecordCache {
       beginReload: () => this.#backlog.beginReload(),
     })
     const adopt = (record: LiveRecord): void => {
-      // The predecessor may be a strict task whose end is only proposed. A strict successor's claim is committed behind that end anyway.
+      // Delay a FIFO task until the range's pending Raft commits finish, because its predecessor's end may be among
+      // them. A task that needs Raft itself can proceed, because its start commits after that end anyway.
       const drafts =
         record.tenure === undefined && store.options.replicated
           ? store.mesh.drafts.in(record.range)
@@ -162,7 +163,10 @@ export class RecordCache {
     this.#backlog.remove(record)
   }
 
-  /** Forgets a discarded draft. The FIFO order of its range is rebuilt when the records are adopted again. */
+  /**
+   * Forgets the working copy of a record whose uncommitted changes were discarded. The range's FIFO order is rebuilt
+   * when its records are adopted again.
+   */
   discarded(draft: LiveRecord): void {
     this.disarm(draft)
     if (draft.definition.policy.inOrder === true) this.orderedTasks.released(draft.range)

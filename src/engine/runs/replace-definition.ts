@@ -200,7 +200,8 @@ function isSameWork(a: Definition, b: Definition): boolean {
 
 /** Returns true if moving a one-off task cancels this run, which belongs to the old time. */
 function isDropped(run: LiveRun): boolean {
-  // A strict run that is `running` but not dispatched has an attempt left over from an earlier epoch.
+  // An at-most-once or exactly-once run may be executing even if this node did not dispatch it, because it was started
+  // under an earlier ownership term.
   const isWithWorker = run.place === 'sent' || (run.isFenced && run.place === 'idle')
   const isInHandler = (run.state === 'running' && isWithWorker) || (run.state === 'waiting' && !isEarly(run))
   return !run.manual && !isRunEnd(run.state) && !isInHandler
@@ -227,7 +228,8 @@ function nextOf(
   if (recurrence === undefined) return continues ? record.next : unusedRunTime(record, definition.at)
   const schedule = definition.schedule as RecurringSchedule
   if (fired >= maxOccurrencesOf(schedule)) return NEVER
-  // With an extended schedule, `next` may be a check time instead of an occurrence.
+  // The old schedule had calendars or skips, so its `next` may be only the time of the next check. Compute the real
+  // occurrence.
   if (
     continues &&
     record.definition.hasExtendedSchedule &&

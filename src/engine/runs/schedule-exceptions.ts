@@ -147,7 +147,8 @@ export class TaskExceptions {
   startVersion(record: LiveRecord, since: number): void {
     const { definition, next } = record
     if (next === NEVER || isFromCompletion(scheduleOf(definition))) return
-    // `closed` holds the version's starting point because, unlike `lastAt`, it is not visible to users.
+    // Store the time from which this version's occurrences count. Use `closed`, because `lastAt` would appear to users
+    // as a run time.
     record.closed = Math.min(since, next - 1)
     if (scheduleOf(definition).otherwise !== undefined)
       record.next = Math.min(next, this.nextCheckAt(record, lastProcessedAt(record)))
@@ -220,7 +221,10 @@ export class TaskExceptions {
     return true
   }
 
-  /** Repairs a stored record for which a version before 0.3.0 opened a run of the placeholder interval. */
+  /**
+   * Repairs a record written by a release before 0.3.0. Those releases saw a placeholder interval instead of the real
+   * schedule, and may have created a run at a wrong time.
+   */
   #repairLegacyRun(record: LiveRecord, run: LiveRun | undefined): void {
     const { definition, lastAt } = record
     const schedule = scheduleOf(definition)

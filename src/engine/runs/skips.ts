@@ -28,7 +28,8 @@ export function setSkips(
     skips: skips.length === 0 ? undefined : skips,
   }
   const definition = withSchedule(record.definition, schedule)
-  // Once the schedule is no longer extended, `next` must be an occurrence again.
+  // While a task has skips, `next` may be only the time of the next check. After the last skip is removed, `next` must
+  // be a real occurrence again.
   const needsOccurrence =
     !definition.hasExtendedSchedule && record.next !== NEVER && !isFromCompletion(schedule)
   const next = needsOccurrence

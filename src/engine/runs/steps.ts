@@ -123,7 +123,7 @@ export class StepRecorder {
     // no longer exist.
     if (generation < (run.steps?.generation ?? 0)) {
       this.#lifecycle.withdrawRun(run, 'elsewhere')
-      // The merged state may already have requeued the attempt.
+      // Requeue the attempt, unless a change from another node has already done so.
       const isCounted = run.state === 'running' && run.attempt > 0
       return isCounted ? this.#lifecycle.attempts.interrupted(run) : this.#lifecycle.settle(run.record)
     }
@@ -142,8 +142,8 @@ export class StepRecorder {
   }
 
   /**
-   * Records the steps of a strict attempt that runs on another node. The run's state is not rewritten, because its
-   * writer identifies that node.
+   * Records the steps of an at-most-once or exactly-once attempt that runs on another node. Only the steps are
+   * journaled. Rewriting the run's state would make this node appear to be running it.
    */
   recordRemoteSteps(run: LiveRun, bytes: Uint8Array): void {
     const message = decodeSteps(bytes)
@@ -286,7 +286,8 @@ export class StepRecorder {
   saveProgress(run: LiveRun): void {
     const { steps, attempt, startedAt, progress } = run
     if (steps === undefined || steps.version === 0) return
-    // A closing client returns its attempts as unstarted, so only the steps show that this one has started.
+    // Save nothing if the attempt never started. Check its steps for that, because a closing client reports even
+    // started attempts as unstarted.
     if (steps.attemptStartedAt === 0 && !madeProgress(run)) return
     storeStart(steps, attempt, startedAt)
     const note = progressNote(steps, progress)
@@ -363,7 +364,8 @@ export class StepRecorder {
       )
     run.steps ??= new Steps()
     const body = Buffer.from(json)
-    // An early run cannot use chunks, because chunk IDs depend on its scheduled time, which may still change.
+    // A run created ahead of its time must keep its messages inline, within the record size limit. Separate chunks are
+    // keyed by the scheduled time, which may still change.
     const isFull = isEarly(run) && run.steps.recordBytes + body.length > RECORD_BYTES_MAX
     const lack = isFull
       ? `${run.steps.recordBytes} bytes of messages (the limit is ${RECORD_BYTES_MAX} until the run starts)`
@@ -436,7 +438,7 @@ export class StepRecorder {
     for (const { steps, state } of record.runs) {
       const begin = steps?.get('begin', '')
       if (steps === undefined || isRunEnd(state) || begin === undefined || begin.body.length > 0) continue
-      // In a merge, the entry with a body wins over the entry without one.
+      // Add the `begin` entry again with the payload as its body. It replaces the empty entry on every replica.
       steps.add({ ...begin, body: record.definition.payload.slice() })
     }
   }

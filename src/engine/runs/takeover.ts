@@ -138,7 +138,7 @@ export class Takeover {
         if (run.place === 'sent') running.push(run)
         else if (run.place !== 'idle') {
           dispatcher.withdraw(run)
-          // If the actor differs, another node has claimed the run and may be executing it.
+          // Collect only the starts that this node wrote. A start written by another node may be executing there.
           if (run.state === 'running' && run.actor === store.actorOf(record)) unused.push(run)
         }
         // A queued run with a lost attempt must also be written, because the journal still shows it as running.
@@ -188,7 +188,8 @@ export class Takeover {
   #settle(record: LiveRecord, writesTimes: boolean): void {
     const { store, lifecycle, recordCache, ownership } = this.#parts
     if (record.gone) return recordCache.rearm(record)
-    // This node may have reached the same occurrence without journaling it yet.
+    // Journal the task's schedule position, which this node may have advanced only in memory before the remote change
+    // arrived.
     if (writesTimes && !isStrict(record.definition.policy) && ownership().owns(record.range))
       store.updated(record, { times: true })
     lifecycle.adopt(record)
@@ -318,7 +319,7 @@ export class Takeover {
     if (nextAttemptAt(record) > now()) return recordCache.rearm(record)
     this.#overdue.set(record.range, record)
     const { id, definition } = record
-    // A backfill is late by design.
+    // Report the overdue task to the alerts. Exclude backfills, whose scheduled times are always in the past.
     if (definition.policy.backfill === undefined)
       events.failureReader?.overdue(
         { id, handler: definition.name, recurring: definition.recurring },

@@ -57,8 +57,8 @@ export class Gateways {
   /** Registers a new connection. Closes it and returns false if there are already enough connections. */
   connected(node: string, address: string | undefined): boolean {
     if (address !== undefined) this.#addressBook.reached(address)
-    // A host name can resolve to many nodes. The network dials all of them, so it would keep reopening a closed
-    // connection.
+    // Keep a surplus connection if it shares its address with another one. A host name can resolve to many nodes and
+    // the network dials all of them, so it would keep reopening the connection.
     const isShared = [...this.#nodes.values()].some(each => address !== undefined && each.address === address)
     if (this.#nodes.size > this.#options.spares && !isShared) {
       if (address !== undefined) this.#forget(address)

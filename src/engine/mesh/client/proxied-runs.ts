@@ -58,7 +58,10 @@ export class ClientAttempt implements AttemptFields {
   /** When the attempt was detached or its outcome was sent, in monotonic ms. */
   since = 0
   isAborted = false
-  /** Whether the owner has denied knowing the attempt once since it was detached. */
+  /**
+   * True if the task's owner has already replied once that it does not recognize this attempt. The client abandons the
+   * attempt on the second such reply.
+   */
   wasDenied = false
   reports: AttemptReports | undefined = undefined
   outcome: OutcomeMessage | undefined = undefined
@@ -338,8 +341,9 @@ export class ProxiedRuns {
   }
 
   /**
-   * Abandons attempts that no engine resumed in time, because their owners will have retried them. Outcomes are
-   * harmless, so they do not expire while there is no gateway. A standalone node may be down for a long time.
+   * Abandons attempts that no engine resumed in time, because their owners will have retried them. The outcomes of
+   * finished attempts are kept while the client has no gateway, so that a standalone node still receives them after a
+   * long downtime.
    */
   expire(hasGatewaySince: number): void {
     const before = this.#clock.monotonic() - DETACHED_RETENTION_MS

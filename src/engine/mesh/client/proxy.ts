@@ -308,7 +308,8 @@ export class ClientProxy {
     else if (wasSuspended) session.lastReceivedAt = now
     else if (session.silentSince === undefined) {
       if (now - this.#peersRefreshedAt >= peersMs) this.#refreshPeers(session)
-      // This is the cheapest probe, because call 0 does not exist.
+      // Ping the gateway by cancelling call 0. No such call exists, so this is the cheapest request that gets a
+      // response.
       else session.sendInternalCall({ method: 'forget', call: 0 }, now)
     } else if (now - session.silentSince >= silenceMs)
       this.#failOver(session, 'the node stopped responding', true)
@@ -324,7 +325,8 @@ export class ClientProxy {
     for (const attempt of this.#runs.detached) {
       if (this.#queriedAttempts.size >= OWNER_QUERIES_MAX || now - attempt.since < OWNER_QUERY_DELAY_MS)
         return
-      // A cleanup attempt does not know the ID of its own task.
+      // Ask the task's owner whether the attempt is still wanted. Skip workflow cleanup attempts, whose task ID the
+      // client does not know.
       if (!attempt.isCleanUp && !this.#queriedAttempts.has(attempt)) this.#queryOwner(session, attempt)
     }
   }
@@ -338,8 +340,8 @@ export class ClientProxy {
       if ((answer as CallResponses['owned'] | undefined)?.owned !== false) return
       session.sendInternalCall({ method: 'end', id }, undefined, end => {
         const { state } = (end as CallResponses['end'] | undefined)?.run ?? {}
-        // Require a second denial. A new owner also denies an attempt whose start was not journaled, until it takes
-        // over the run.
+        // The owner does not recognize the attempt, but the run has not ended. Abandon the attempt only if this happens
+        // twice, because a new owner may not have taken over the run yet.
         if (state === undefined && !detached.wasDenied) detached.wasDenied = true
         else this.#runs.abandon(detached, state === 'cancelled' ? 'cancelled' : 'elsewhere')
       })
@@ -451,7 +453,8 @@ export class ClientProxy {
     this.#runs.isHelloDue = false
     const { worker, handlers } = hello
     const names = handlers.map(({ name }) => name)
-    // Detached attempts use worker capacity that the gateway does not know about, so advertise less.
+    // Subtract the attempts left over from a lost gateway or owner from the advertised capacity. They still occupy the
+    // worker, but this gateway does not count them.
     const detached = new Map<string, number>()
     let detachedCount = 0
     for (const { handler, outcome } of this.#runs.detached) {

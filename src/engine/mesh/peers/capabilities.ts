@@ -41,7 +41,9 @@ export class PeerCapabilities {
     }
   }
 
-  /** False until the node's first announcement arrives. */
+  /**
+   * Whether the node is known to lack the capability. Returns false if the node has not announced its capabilities yet.
+   */
   lacks(node: string, capability: Capability): boolean {
     return this.#announced.get(node)?.includes(capability) === false
   }
@@ -51,14 +53,17 @@ export class PeerCapabilities {
     if (capabilities === undefined) this.#rejectIfUnsupported(node)
   }
 
-  /** All releases up to 0.3.0 report the same version number. Only 0.3.0 knows `freeze-state`, which changes nothing without a state. */
+  /**
+   * Rejects the node if it is older than 0.3.0. Those releases all report the same version number, so this sends a
+   * harmless `freeze-state` call, a method that was added in 0.3.0.
+   */
   #rejectIfUnsupported(node: string): void {
     const { link, rejected } = this.#parts
     link(node)?.call(
       { method: 'freeze-state' },
       {
         answered: () => {},
-        // The next link starts with another announcement.
+        // Nothing to do if the link is lost, because the version check repeats on the next link.
         lost: () => {},
         refused: ({ field }) => {
           if (field !== 'method') return

@@ -25,7 +25,7 @@ interface PeerChannelsHost {
 const SESSIONS_MAX = 16
 /** The send buffer limit per peer. A higher value absorbs longer bursts but uses more memory when a peer is slow. */
 const SEND_BUFFER_BYTES_MAX = 256 * 1024 * 1024
-/** Fits the largest response plus the other messages of the same turn. */
+/** The maximum size of a reassembled frame. It fits the largest response plus the other messages sent with it. */
 const CHANNEL_FRAME_BYTES_MAX = JSON_BYTES_MAX + 16 * 1024 * 1024
 
 const KIND = { open: 1, part: 2, last: 3, close: 4 } as const

@@ -33,7 +33,7 @@ interface Skew {
   readonly ms: number
   /** The maximum measurement error. */
   readonly uncertaintyMs: number
-  /** The node has not answered since this node's clock was set. */
+  /** True if the skew is an estimate, because the peer has not been measured since the local clock jumped. */
   readonly isAssumed?: boolean
   /** The node reports that a majority agrees with its clock. */
   readonly isConfirmed: boolean
@@ -88,7 +88,10 @@ export class ClockSkews {
     return skew === undefined ? undefined : Math.round(minimumSkewMs(skew))
   }
 
-  /** This clock belongs to a majority of at least three known clocks. The last measurement of an unreachable node counts. */
+  /**
+   * Whether a majority of the known clocks agree with the local clock. At least three clocks must be known. An
+   * unreachable node counts with its last measurement.
+   */
   get isConfirmed(): boolean {
     const others = [...this.#byNode.values()]
     const agreeing = others.filter(skew => Math.abs(minimumSkewMs(skew)) < RECOVERED_SKEW_MS)
@@ -218,13 +221,19 @@ export class ClockSkews {
     if (this.#byNode.size - removed.length >= 2) for (const node of removed) this.#byNode.delete(node)
   }
 
-  /** A node that has restarted while most others are down knows only one other clock. That clock wins the tie if it is confirmed. */
+  /**
+   * Returns the peer measurements that decide whether the local clock is wrong. With a single known peer, the vote
+   * would be a tie. That peer therefore counts twice if a majority has confirmed its clock.
+   */
   #votes(): Skew[] {
     const all = [...this.#byNode.values()]
     return all.length === 1 && all[0]?.isConfirmed === true ? [...all, ...all] : all
   }
 
-  /** Nodes that no longer answer must not override a step of the clock that the answering nodes have made too. */
+  /**
+   * Sets the offset that corrects a wrong local clock. No correction applies if most of the freshly measured peers
+   * agree with the local clock, so that stale measurements of unreachable peers cannot outvote them.
+   */
   #correct(): void {
     const all = this.#votes()
     const measured = all.filter(({ isAssumed }) => isAssumed !== true)

@@ -41,7 +41,7 @@ interface RangeFanOutOptions extends RetryBackoffOptions {
 export interface RangesQuery<A> {
   readonly request: (ranges: string) => CallRequest
   readonly here: (ranges: ReadonlySet<number>) => Promise<A>
-  /** Throws CorruptBytes. */
+  /** Parses a remote node's response. Throws CorruptBytes if it is malformed. */
   readonly read: (answer: unknown) => A
 }
 
@@ -177,7 +177,7 @@ interface OtherNodesParts {
 /** The timeout for a replica's response about a task. The caller can retry after a timeout. */
 const REPLICA_TIMEOUT_MS = 1000
 const STATUS_TIMEOUT_MS = 500
-/** Includes the time to sync the freeze state to disk. */
+/** The timeout for sending a freeze to a peer. It allows for the peer to sync the freeze state to disk. */
 const FREEZE_TIMEOUT_MS = 2000
 /**
  * The maximum number of nodes queried for their status. Nodes are picked in ID order, so all callers pick the same

@@ -313,7 +313,8 @@ export class ClientCalls {
     if (call.pendingParts === 0 && this.byNumber.get(call.number) === call) this.byNumber.delete(call.number)
     // Break the chain, which would otherwise keep all earlier calls about the task in memory.
     part.before = []
-    // A response to an abandoned part can arrive after another late response has released the call.
+    // Skip the cleanup if the call has already dropped its task definitions. That can happen when responses arrive
+    // after the call timed out.
     if (this.#lastChangeByTask.size === 0 || call.isReleased) return
     for (const index of part.indexes) {
       const id = call.taskId(index)

@@ -63,7 +63,10 @@ export class Forwarder {
   readonly #waiting: WaitingCalls
   /** Keeps locally executed calls in order after a rejection. */
   readonly #rejectedRounds = new RejectedRounds()
-  /** The current retry round. A retryable rejection starts the next round. */
+  /**
+   * A counter that is sent with each call and incremented after a retryable rejection. Receivers use it to keep later
+   * calls from overtaking the rejected call (engine/requests/call-order.ts).
+   */
   #round = 0
   /** The queue of parts that no longer wait for an earlier change and need routing. */
   readonly #unblocked: CallPart[] = []
@@ -178,7 +181,8 @@ export class Forwarder {
     const peer = node === self ? undefined : (link(node) as PeerLink)
     if (peer !== undefined) {
       const error = peer.isFull ? linkFullError(node) : this.#limits.add(call)
-      // An accepted call may already have executed, and TOO_MANY would imply that it has not.
+      // A limit is reached. Queue a call that was accepted earlier instead of rejecting it. It may already have
+      // executed, and TOO_MANY would imply that it has not.
       if (error !== undefined && call.items > 0)
         for (const part of parts) this.#enqueue(part, undefined, `: ${error.message}`)
       else if (error !== undefined) for (const part of parts) this.#reject(part, error)

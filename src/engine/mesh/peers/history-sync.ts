@@ -31,9 +31,9 @@ interface HistorySyncParts {
   readonly failed: (error: unknown) => void
 }
 
-/** The maximum size of the notes in one message. */
+/** The maximum size of the run history data in one message, in characters. */
 const MESSAGE_CHARS = 1024 * 1024
-/** The maximum size of the notes queued for one node. */
+/** The maximum size of the run history data queued for one node, in characters. */
 const WAITING_CHARS = 8 * 1024 * 1024
 const RESPONSE_TIMEOUT_MS = 5000
 const RETRY_MS = 5000
@@ -59,7 +59,8 @@ export class HistorySync {
   /** For each copied range, the nodes whose history has been fetched. */
   readonly #fetchedFrom = new Map<number, Set<string>>()
   /**
-   * For each member that was `gone` during a fetch, the skipped ranges and the start of each range's missing period.
+   * History fetches to repeat if a member that was presumed lost returns. Maps the member to its ranges, and each range
+   * to the time from which history is missing.
    */
   readonly #skipped = new Map<string, Map<number, number>>()
   #isStopped = false

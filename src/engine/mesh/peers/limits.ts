@@ -41,7 +41,7 @@ export function limitsMesh({ clock, self, view, rangeOf, nodeFor, link }: Limits
         if (state === 'live') away.delete(store)
       }
     },
-    // The prefix cannot occur in a task ID.
+    // Hash the limit's key to a range as if it were a task ID. No real task ID can have this prefix.
     rangeOf: text => rangeOf(`~limit/${text}`),
     nodes: () => {
       const { id, stores } = view()

@@ -50,7 +50,10 @@ interface PendingCommit {
   /** The lowest replica count among the confirmed changes. */
   copies: number
   readonly cancelWaits: Array<() => void>
-  /** `fate` is set if a proposal was discarded. */
+  /**
+   * Called when the wait ends. `fate` is set if a change to an at-most-once or exactly-once task did not get its Raft
+   * commit, and says what became of it.
+   */
   readonly done: (inTime: boolean, copies: number, fate?: ProposalOutcome) => void
 }
 
@@ -108,7 +111,8 @@ export class Commits implements CommitLog {
     const { store, deadlineChanged: waits } = this.#parts
     if (position.dots.size === 0) return done(false, 0)
     store.journal.endLazyWait()
-    // The position is committed, so its proposals are published.
+    // Only the replica confirmations remain to wait for. The Raft commits that these changes needed have already
+    // completed.
     position.strict.clear()
     this.#wait(this.#allReplicaWaits, position, 'all', this.#options.firmMs, done)
     waits()
@@ -170,7 +174,8 @@ export class Commits implements CommitLog {
         if (!queue.has(waiting)) return
         if (fate !== 'committed') {
           queue.delete(waiting)
-          // The proposals of the position's other ranges may be committed.
+          // If the changes span several ranges, report the outcome as unknown, because the other ranges may have
+          // committed theirs.
           done(false, 0, position.dots.size > 1 ? 'unknown' : fate)
         } else if (--unpublished === 0) awaitCopies()
       })

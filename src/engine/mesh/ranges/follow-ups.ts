@@ -43,15 +43,17 @@ export function followUpHost(
 }
 
 /**
- * Converts one range's outbox records into follow-ups for delivery. A notice is held back while its target task is in
- * the same outbox, because an early cancellation would find nothing to cancel.
+ * Converts one range's outbox records into follow-up tasks for delivery. A notice to a task, such as a cancellation, is
+ * held back while that task is itself still in the outbox. Otherwise the notice could arrive first and find nothing to
+ * cancel.
  */
 export function followUpsOf(
   all: readonly LiveRecord[],
   store: Pick<TaskStore<LiveRun>, 'rangeOf' | 'outboxOf'>,
   ownsTask: (task: OwnedTask) => boolean,
 ): FollowUp[] {
-  // Only the holder of the epoch knows that a strict follow-up was not delivered long ago (engine/runs/strict/receipts.ts).
+  // Deliver at-most-once and exactly-once follow-ups only if Raft has confirmed this node as the range's owner. Any
+  // other node could resend one that was delivered long ago (engine/runs/strict/receipts.ts).
   const records = all.filter(({ range, definition }) => ownsTask({ range, definition }))
   const notices = records.filter(({ definition }) => isNotice(definition))
   if (notices.length === 0) return records.map(record => followUpOf(record, store))

@@ -1,10 +1,10 @@
 /**
- * Stores proposals as staged records, called intents, so that a later owner can publish the changes that Raft has
- * committed.
+ * An intent is a replicated write-ahead copy of proposed changes to at-most-once or exactly-once tasks. If the owner
+ * fails after Raft commits the changes, the next owner applies (publishes) them from the intent.
  *
  * Invariants:
- * - A proposal is published under its original dots, whichever node publishes it. The version vector then rejects a
- *   second copy.
+ * - Changes keep their original IDs (writer and sequence number), whichever node publishes them. The version vector
+ *   then rejects a second copy.
  * - An intent is dropped only after it was published, or when it can no longer be committed.
  */
 
@@ -31,14 +31,14 @@ interface Intent extends StagedItem<LiveRecord> {
 
 /** A proposal is replicated in batches of about this size. */
 const BATCH_BYTES = 48 * 1024
-/** Larger intents are compressed. Only a later owner ever reads them, and their changes resemble each other. */
+/** Stored proposals larger than this are compressed. They compress well, and are read only after a change of owner. */
 const PLAIN_BYTES_MAX = 8 * 1024
-/** The last part of the key of a compressed intent. */
+/** The key suffix that marks a stored proposal as compressed. */
 const COMPRESSED = 'br'
 
 export class Intents {
   readonly #store: TaskStore<LiveRun>
-  /** Ranges whose staged records are all in memory. */
+  /** The ranges whose stored proposals have been loaded into memory. */
   readonly #loaded = new Set<number>()
   /** Ranges that wait for a read of the index. */
   readonly #reading = new Set<number>()
@@ -82,8 +82,8 @@ export class Intents {
   }
 
   /**
-   * Publishes the committed intents that have arrived. Returns true once the replica has applied everything up to the
-   * commit marks.
+   * Applies the stored proposals that Raft committed under earlier owners. `marks` holds each writer's last committed
+   * sequence number. Returns true once the replica has applied everything up to those numbers.
    */
   catchUp(replica: RangeReplica, marks: Marks): boolean {
     const { range } = replica
@@ -113,17 +113,20 @@ export class Intents {
     return this.catchUp(replica, marks)
   }
 
-  /** Drops the intents of earlier epochs. The holder of `epoch` has published the committed ones, and the others are void. */
+  /**
+   * Deletes the stored proposals from ownership terms before `epoch`. The committed ones have been applied, and the
+   * others can never commit.
+   */
   dropBefore(range: number, epoch: number): void {
     for (const intent of this.#all(range)) if (intent.epoch < epoch) unstage(this.#store, intent.parts)
   }
 
-  /** The latest epoch that has an intent here, or 0. */
+  /** Returns the highest ownership term (epoch) among the range's stored proposals, or 0 if there are none. */
   latestEpoch(range: number): number {
     return Math.max(0, ...this.#all(range).map(({ epoch }) => epoch))
   }
 
-  /** The names of the actors whose marks this replica has not reached. */
+  /** Returns the names of the writers with committed changes that this replica has not applied yet. */
   #laggingActors({ applied }: RangeReplica, marks: Marks): string[] {
     const have = new Map(
       applied.actors.map(actor => [this.#store.actors.nameOf(actor), applied.contiguousOf(actor)]),
@@ -133,7 +136,9 @@ export class Intents {
 
   #nextCommitted(replica: RangeReplica, marks: Marks): Intent | undefined {
     const [name, ...others] = this.#laggingActors(replica, marks)
-    // The other marks cover the causes of the intent. An incoming copy may already include its changes, and may have dropped their records.
+    // Apply a stored proposal only when all other writers are caught up, because it may depend on their changes. Also
+    // wait for an incoming range copy, which may already include the proposal's changes and may have dropped their
+    // records.
     if (
       name === undefined ||
       others.length > 0 ||

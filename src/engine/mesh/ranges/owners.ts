@@ -28,7 +28,10 @@ export interface OwnersParts {
   readonly strict: () => StrictRanges | undefined
   readonly nodeOf: (store: string) => string | undefined
   readonly detectClockJump: () => void
-  /** Whether the node runs a version that applies strict changes before their commit. */
+  /**
+   * Whether the node runs an older release, which applies changes to at-most-once and exactly-once tasks before Raft
+   * commits them.
+   */
   readonly isOlder: (node: string) => boolean
   readonly changed: (range: number, owns: boolean) => void
 }
@@ -41,7 +44,10 @@ export interface OwnershipChanges {
   readonly owned: OwnedRanges
 }
 
-/** Enough time to learn who owned a range while this process was suspended. */
+/**
+ * After this process resumes from a suspension, how long it allows for learning whether another node took over its
+ * ranges.
+ */
 const DOUBT_MS = 5000
 
 /** Time for this node to detect a partition that has just begun, ms. */
@@ -232,7 +238,8 @@ export class Owners implements Ownership {
 
   mayRunElsewhere(range: number, actor: number): boolean {
     const { clock, actors, incarnations: endedStarts } = this.#parts
-    // A copied record has no actor for an attempt whose start was not journaled yet.
+    // Check whether the process that started the attempt is alive. A negative `actor` means that the process is
+    // unknown, because the record was copied before the start was journaled.
     const known = actor < 0 ? undefined : endedStarts.isLive(actors.nameOf(actor))
     return known ?? clock.monotonic() - (this.#ownedSince[range] as number) < this.#orphanMs
   }
@@ -246,8 +253,8 @@ export class Owners implements Ownership {
 }
 
 /**
- * Whether a strict record was read before the current tenure began. Such a record is not the task's draft and must not
- * be changed.
+ * Whether the record of an at-most-once or exactly-once task was read before this node's current ownership term. Such a
+ * record is not the owner's working copy, and must not be changed.
  */
 function isOutdated(task: OwnedTask): boolean {
   return task instanceof TaskRecord && task.tenure?.isOpen !== true

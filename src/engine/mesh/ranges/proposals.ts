@@ -1,12 +1,14 @@
 /**
- * Proposals: commits the changes of strict tasks before they are applied (docs/internals/raft.md).
+ * Commits changes to at-most-once and exactly-once tasks through Raft before they are applied (docs/internals/raft.md).
  *
- * 1. Propose. The changes that the engine has made to drafts (engine/store/drafts.ts) are stored as an intent, and replicated.
- * 2. Commit. Once a write quorum has the intent, one Raft entry marks the intent and the last of its changes.
+ * 1. Propose. The engine changes working copies of the records (engine/store/drafts.ts). The changes are stored in a
+ *    write-ahead record, called an intent, and replicated.
+ * 2. Commit. Once a write quorum has the intent, one Raft entry marks the intent and its changes as committed.
  * 3. Publish. The owner applies the changes, and drops the intent.
- * 4. Take over. The holder of the next epoch publishes the marked intents, and drops all others.
+ * 4. Take over. The next owner publishes the committed intents, and drops all others.
  *
- * Invariant: a dot names one change for ever. An actor with discarded changes is therefore never used in that range again.
+ * Invariant: a change ID (writer and sequence number) is never reused. A writer ID with discarded changes is therefore
+ * never used in that range again.
  */
 
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
@@ -22,7 +24,10 @@ import { unstage } from '../../store/staged-records.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { type Changes, Intents } from './intents.ts'
 
-/** The engine callbacks for a tenure, which is the period in which this node holds a range's epoch. */
+/**
+ * The engine callbacks for the start and end of a tenure, which is the period in which Raft recognizes this node as a
+ * range's owner.
+ */
 export interface TenureHost {
   /** Whether the engine has loaded the records that it needs to finish runs. */
   readonly hasStarted: boolean
@@ -38,13 +43,13 @@ interface ProposalsParts {
   readonly commits: CommitLog
   readonly strict: () => StrictRanges
   readonly host: TenureHost
-  /** Whether any member runs a version that cannot publish intents. */
+  /** Whether any member runs an older release that cannot apply a previous owner's stored proposals. */
   readonly hasOlderMember: () => boolean
 }
 
 interface OpenTenure {
   readonly drafts: RangeDrafts<LiveRun>
-  /** The records that hold each sealed proposal. */
+  /** The write-ahead records that store each proposal until it is applied. */
   readonly intents: Map<Proposal, readonly LiveRecord[]>
   /** Raft has committed the changes below this number. */
   committedBelow: number
@@ -60,16 +65,19 @@ export class Proposals implements Tenures {
   readonly #stallTimeoutMs: number
   readonly #intents: Intents
   readonly #tenures = new Map<number, OpenTenure>()
-  /** The actors of this process for strict changes. All ranges use them in the same order, which keeps the actor table small. */
+  /**
+   * The writer IDs that this process uses for Raft-committed changes. All ranges use them in the same order, which
+   * keeps the number of IDs small.
+   */
   readonly #actors: number[] = []
   /** For each range, the index of its latest actor and the number of that actor's next change. */
   readonly #actorByRange = new Map<number, { readonly index: number; nextN: number }>()
   readonly #committed = new Set<OpenTenure>()
-  /** Ranges that may have intents of other epochs. */
+  /** The ranges to check for stored proposals that other owners left behind. */
   readonly #toSweep = new Set<number>()
   /**
-   * For each range, the marks that were committed as its tenure ended. This node publishes them if the next owner may
-   * run an older version.
+   * For each range, how far Raft had committed when this node lost ownership. The next owner normally applies those
+   * changes, but an older release cannot, so this node does it during an upgrade.
    */
   readonly #forOlderOwner = new Map<number, Marks>()
   readonly #timer: EarliestTimer
@@ -110,7 +118,10 @@ export class Proposals implements Tenures {
     return true
   }
 
-  /** Reuses the range's actor if all its changes were published, so that the version vector does not grow with each epoch. */
+  /**
+   * Chooses the writer ID for a new ownership term. The previous ID is reused if all its changes were applied, so that
+   * the version vector does not grow with each term.
+   */
   #actorFor(range: number, applied: VersionVector): number {
     let { index = 0, nextN = 1 } = this.#actorByRange.get(range) ?? {}
     const last = this.#actors[index]
@@ -125,7 +136,7 @@ export class Proposals implements Tenures {
     const tenure = this.#tenures.get(range) as OpenTenure
     this.#tenures.delete(range)
     store.mesh.drafts.close(tenure.drafts)
-    // Raft was never asked to commit these proposals, so they are void already.
+    // Delete the proposals that were never submitted to Raft, because they can no longer commit.
     for (const [{ isSubmitted }, parts] of tenure.intents)
       if (!isSubmitted) tenure.drafts.after(() => this.#dropVoid(range, parts))
     host.tenureEnded(range)
@@ -136,7 +147,10 @@ export class Proposals implements Tenures {
     if (replication.replica(range)?.acceptsOutcomes === true) unstage(store, parts)
   }
 
-  /** Schedules a check for outdated intents after a staged record has arrived. */
+  /**
+   * Called when a write-ahead record arrives for the range. Schedules a check for proposals that another owner left
+   * behind.
+   */
   noticeStaged(range: number): void {
     if (this.#tenures.has(range)) this.#toSweep.add(range)
   }
@@ -190,7 +204,8 @@ export class Proposals implements Tenures {
         else last.waiters.push(waiter)
       return
     }
-    // Only one intent of a range is replicated at a time, so proposals grow with the load.
+    // Wait while the previous proposal is still replicating. Changes accumulate meanwhile, so batches grow with the
+    // load.
     if (last?.isSubmitted === false) return
     if (last === undefined) this.#expectProgress(tenure)
     drafts.current = new Proposal(drafts.nextN)
@@ -201,7 +216,10 @@ export class Proposals implements Tenures {
     this.#commit(tenure, proposal, parts.at(-1) as LiveRecord)
   }
 
-  /** The intent needs its replicas before it is marked. Otherwise the next holder could wait for an intent that was lost with one disk. */
+  /**
+   * Waits until the proposal's write-ahead record (`intent`) is replicated, and then commits it through Raft. In the
+   * other order, one lost disk could leave the next owner waiting for a committed record that no longer exists.
+   */
   #commit(tenure: OpenTenure, proposal: Proposal, intent: LiveRecord): void {
     const { commits, store, strict } = this.#parts
     const { drafts } = tenure
@@ -236,7 +254,8 @@ export class Proposals implements Tenures {
     while (drafts.isOpen && drafts.pendingFrom < committedBelow) {
       const proposal = sealed[0] as Proposal
       const changes = changesIn(drafts, proposal)
-      // Only the holder of a later epoch can have published these changes.
+      // If the changes are already applied, a later owner must have applied them. This node's ownership is then
+      // outdated and must be renewed.
       if (replica.applied.of(writer.actor) >= proposal.n || replica.activeCopies.covers(changes))
         return strict().renew(range)
       this.#intents.publish(replica, changes, tenure.declaredCauses)
@@ -257,7 +276,10 @@ export class Proposals implements Tenures {
     this.#timer.fireBy(tenure.stallsAt)
   }
 
-  /** A timeout never voids a proposal, because Raft may have accepted it. It only releases the callers that cannot wait. */
+  /**
+   * Marks ranges whose proposals are overdue as stalled, and releases the callers that cannot wait. The proposals stay
+   * pending, because Raft may have accepted them.
+   */
   #findStalled(): void {
     const now = this.#parts.clock.monotonic()
     for (const tenure of this.#tenures.values()) {

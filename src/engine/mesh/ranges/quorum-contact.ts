@@ -10,7 +10,10 @@ import type { Clock } from '../../../ports/clock.ts'
 import { defaultAckLevel } from '../../../protocols/replication/acknowledgements.ts'
 import type { ReplicationView } from '../../../protocols/replication/replica-host.ts'
 
-/** The lease in probe intervals. A suspicion lasts at least three. A shorter lease delays calls after one lost probe. */
+/**
+ * How long this node may execute calls without hearing from any member, in failure-detector intervals. Peers need at
+ * least three intervals to declare it unreachable. A lower value would delay calls after a single lost ping.
+ */
 const LEASE_PROBES = 2.5
 /** Time for a returning member to announce the replica sets that it formed during a partition, ms. */
 const REJOIN_MS = 60_000
@@ -78,7 +81,8 @@ export class QuorumContact {
   #missesOtherSide(): boolean {
     const view = this.#view
     if (view === undefined || !this.canDiverge) return false
-    // One temporary replica is enough: the other members of its side may have returned without its changes.
+    // With more members than replicas, even one unreachable member may hold unknown changes. It may have been a
+    // temporary replica in a partition whose other members have returned without those changes.
     return this.#unreachableCount(view) >= (this.hasSpares ? 1 : view.quorum)
   }
 

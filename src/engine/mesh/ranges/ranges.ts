@@ -97,7 +97,10 @@ export class Ranges {
   #view: MemberView | undefined
   /** The node of each member, cached because every message needs this lookup. */
   #nodes: ReadonlyMap<string, string> = new Map()
-  /** Nodes known to run Raft. Version 0.1.0 closes the connection on a Raft message, before it can receive its rejection. */
+  /**
+   * The nodes known to support Raft. Only they are sent Raft messages, because version 0.1.0 would disconnect before it
+   * could be told that it is unsupported.
+   */
   readonly #raftNodes = new Set<string>()
   readonly #earliestTimer: EarliestTimer
   #sweepAt = 0
@@ -389,7 +392,7 @@ export class Ranges {
       this.#sweepAt,
       this.#replication?.nextTickAt ?? Number.POSITIVE_INFINITY,
       this.#commits?.nextAt ?? Number.POSITIVE_INFINITY,
-      // An attempt of another node can be lost without an event.
+      // Poll while attempts are running on other nodes, because no event reports that such an attempt was lost.
       takeover.watched > 0 ? now + tickMs : Number.POSITIVE_INFINITY,
     )
     this.#earliestTimer.fireBy(Math.max(now, dueAt))
@@ -423,7 +426,8 @@ export class Ranges {
   async awaitReplication(limitMs: number): Promise<void> {
     const isDecided = (): boolean => this.#proposals?.isBusy !== true && !this.#parts.strictRuns.inbox.isBusy
     await this.#waitUntil(LAST_COMMIT_MS, () => isDecided() && this.#strict?.isCommitting !== true)
-    // Outcomes that are still not committed become reports for the next holder.
+    // Give up the Raft-confirmed ownership. Run outcomes that are still uncommitted are stored for the next owner to
+    // commit.
     this.#strict?.resign()
     await this.#waitUntil(LAST_COMMIT_MS, isDecided)
     return this.#waitUntil(limitMs, () => {
@@ -604,7 +608,10 @@ async function inspectRange(
   return { owns, isListed: list.includes(store.identity.meta.store), records, waiting }
 }
 
-/** A quarantined run may have no attempts, if it was merely due on a node that died. */
+/**
+ * Whether the run is queued again after a lost attempt, or is waiting to run in isolation after a crash. The second
+ * case can have no attempts, if the run was merely due when its node died.
+ */
 function isRequeued({ state, attempt, precaution }: LiveRun): boolean {
   return state === 'queued' && (attempt > 0 || precaution === 'alone')
 }

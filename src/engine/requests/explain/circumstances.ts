@@ -22,7 +22,10 @@ const MINUTE_MS = 60_000
 /** Maximum steps that a reason lists by name. */
 const LISTED_STEPS_MAX = 5
 
-/** A freeze takes the place of the reasons that would blame workers or nodes. */
+/**
+ * Adds a reason if a mesh freeze delays or delayed the run, and removes the reasons that would blame workers or nodes
+ * instead.
+ */
 export function withFreeze(
   { view, latest, waitsForWord }: Pick<FreezeCalls, 'view' | 'latest' | 'waitsForWord'>,
   { verdict, reasons }: Finding,

@@ -135,7 +135,8 @@ export class Explainer {
       noWorkerReason: name => this.#noWorkerReason(name),
     }
     const open = record?.runs.find(run => run.instant === at && !isRunEnd(run.state))
-    // During a partition, one side may have missed an occurrence that the other side ran.
+    // An occurrence can have several history entries, because one side of a partition may have missed it while the
+    // other side ran it. Prefer a completed entry.
     const ends = past.filter(({ ended: { run } }) => run.instant === at && run.attempt + run.endedAt > 0)
     const ended =
       ends.find(({ ended }) => ended.run.state === 'completed') ??
@@ -308,7 +309,8 @@ function defaultOccurrence(
   const open = record?.runs.find(run => !isRunEnd(run.state))
   if (open !== undefined) return open.instant
   if (schedule.kind === 'at') return schedule.at
-  // Missed occurrences and the run that catches up can end in the same millisecond.
+  // Among the entries that ended last, pick the latest occurrence. A missed occurrence and its catch-up run can end in
+  // the same millisecond.
   const newestAt = Math.floor(past[0]?.ended.run.endedAt ?? 0)
   const newest = past
     .filter(({ ended }) => ended.run.endedAt >= newestAt)
@@ -317,7 +319,10 @@ function defaultOccurrence(
   return last ?? [nextAt, record?.nextAt].find(Number.isFinite) ?? 0
 }
 
-/** Both sides of a partition may have created the task. One generation may then have missed a run that the other has completed. */
+/**
+ * If `end` never started, returns a completed entry with the same run ID instead, if one exists. Both sides of a
+ * partition may have created the task, and only one of them may have run it.
+ */
 function preferCompleted(end: HistoryRun | undefined, all: readonly HistoryRun[]): HistoryRun | undefined {
   if (end === undefined || end.ended.run.attempt > 0) return end
   const id = runIdOfPast(end.ended)

@@ -31,18 +31,21 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     const { clock, host, ownership } = lifecycle.context
     this.heldOutcomes = new HeldOutcomes({
       clock,
-      // During startup, the node does not know yet which tasks wait for a completion.
+      // Also hold outcomes during startup, because the node has not yet loaded which `when` tasks depend on them.
       isInDoubt: range => !host.recordCache.hasStarted || ownership().isInDoubt(range),
       onReleased: (run, attempt, outcome) => this.#applyHeldOutcome(run, attempt, outcome),
     })
   }
 
   starting(run: LiveRun): void {
-    // A gate has already started the attempt of a strict run.
+    // Skip runs whose start had to be committed before dispatch, because their attempt has already been started.
     if (!run.strict) this.#lifecycle.startAttempt(run)
   }
 
-  /** Journals an attempt that another engine dispatched as this node's own, so the next owner does not restart it while this node lives. */
+  /**
+   * Adopts a running attempt that another engine dispatched. The attempt is journaled under this node's name, so that a
+   * later owner does not restart it while this node is alive.
+   */
   resume(run: LiveRun): void {
     run.dispatchedFence = run.fence
     if (run.state === 'running') continueRunning(run)
@@ -54,11 +57,11 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     const { record } = run
     run.dispatchedStartCount = run.startCount
     run.dispatchedN = run.n
-    // A later proposal may contain a new definition or a message. The handler must see only committed state.
+    // Send the handler only committed state. The working copy may already contain an uncommitted definition or message.
     const stored = this.#committedState(run)
     const { definition } = stored.record
     stored.by = run.by
-    // The handler sees a clean-up under the identity of the cancelled run.
+    // A cleanup task compensates a cancelled run, so give the handler that run's identity instead of the task's own.
     const former = definition.extras?.cleansUp
     if (isTimed) this.#lifecycle.events.markRateLimited(run)
     const message = {
@@ -129,7 +132,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     const wasMarked = hasCrashMark(run)
     if (death === undefined) host.recovery.excuseLoss(run)
     retryLostAttempt(this.#lifecycle, run, death ?? DISCONNECTED, death !== undefined)
-    // A stored crash mark would blame the waiting run for the next crash of this node.
+    // Persist the cleared crash flag. Otherwise, this node's next crash would be blamed on a run that was only waiting.
     if (wasMarked && !hasCrashMark(run) && run.state === 'queued') this.#lifecycle.writer.writeRun(run)
     if (!run.record.gone) this.#lifecycle.settle(run.record)
   }

@@ -60,8 +60,8 @@ export class Cancellation {
   }
 
   /**
-   * Aborts the attempt. For a draft record, waits until the cancellation is committed. Returns false if the worker
-   * never received the run.
+   * Aborts the attempt. If the cancellation needs a Raft commit, the abort waits for that commit. Returns false if the
+   * worker never received the run.
    */
   #abort(run: LiveRun, reason: AbortReason): boolean {
     const { context, steps } = this.#lifecycle

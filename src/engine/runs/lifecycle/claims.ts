@@ -1,6 +1,7 @@
 /**
- * The gate that commits a strict run's claim before its handler starts. After a crash, an at-most-once run with a claim
- * but no end becomes `unknown`. An exactly-once run is claimed again, with a greater fence and the same key.
+ * Commits the start (claim) of an at-most-once or exactly-once run before its handler is invoked. After a crash, an
+ * at-most-once run with a claim but no outcome becomes `unknown`. An exactly-once run is claimed again, with a higher
+ * fencing token and the same key.
  */
 
 import { requeue, startAttempt } from '../../../model/task/transitions.ts'
@@ -44,7 +45,8 @@ export class ClaimGate implements RunGate<LiveRun> {
       if (mayStart && isWanted) events.started(run)
       done(mayStart)
       if (mayStart && isWanted) return
-      // The claim may count although no handler was invoked, so the run must be returned.
+      // The handler will not be invoked, but the start may already be committed. Record the attempt as unstarted, so
+      // that the run is queued again.
       if (record.tenure !== undefined && context.host.diverts(run, UNSTARTED, claimed)) return
       if (!isOurs || record.gone || !record.isOpen(run)) return
       if (mayStart || record.tenure !== undefined) return requeueUnstarted(this.#lifecycle, run)

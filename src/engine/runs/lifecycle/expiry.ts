@@ -26,7 +26,8 @@ export class Expiry {
   }
 
   dropWhenExpired(record: LiveRecord, now: number): void {
-    // The expiry in the index may predate the latest request.
+    // Recompute the expiry before deleting, because a later `schedule()` call may have extended it since it was
+    // indexed.
     if (record.expiresAt === NEVER || record.expiresAt <= now) this.update(record)
     if (record.expiresAt === NEVER || record.expiresAt <= now) this.drop(record)
     else this.#lifecycle.context.host.recordCache.rearm(record)

@@ -39,7 +39,8 @@ export class Features implements RunHooks {
   standby(record: LiveRecord): void {
     const { host, now, ownership } = this.#context
     if (record.definition.hasExtendedSchedule) this.exceptions.prefetchCalendars(record)
-    // A strict task takes its place in the order as soon as this node owns the range.
+    // An at-most-once or exactly-once task cannot run until Raft confirms the new owner. Reserve its FIFO position now,
+    // so that later tasks do not overtake it.
     if (record.definition.policy.inOrder === true && ownership().owns(record.range))
       host.recordCache.admitOrdered(record, now())
   }
@@ -55,7 +56,8 @@ export class Features implements RunHooks {
     if (record.definition.policy.inOrder !== true) return now
     const { recordCache } = this.#context.host
     if (!isPastDeadline && !recordCache.admitOrdered(record, now)) return undefined
-    // This time is later than `now` after the clock was set back.
+    // Usually this returns `now`. If the clock was set back, it returns a later time so that an already due task stays
+    // due.
     return recordCache.orderedTasks.timeFor(record, now)
   }
 
@@ -93,7 +95,8 @@ export class Features implements RunHooks {
   }
 
   taskCancelling(record: LiveRecord): void {
-    // With calendars, `next` is the time of the next check. The cancelled run needs a real occurrence.
+    // Cancelling records a run at `next`. For tasks with calendars, `next` is only the time of the next check, so
+    // replace it with the real occurrence first.
     if (record.definition.hasExtendedSchedule && record.nextAt !== NEVER)
       record.next = this.exceptions.earlyRunAt(record)
   }

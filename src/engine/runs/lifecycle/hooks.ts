@@ -5,13 +5,13 @@ import type { AttemptNote } from '../../store/history/attempt-notes.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 
 export interface RunHooks {
-  /** This node has loaded a task that it does not own yet. */
+  /** Called when this node loads a task that it does not own, so that features can prepare for a takeover. */
   standby(record: LiveRecord): void
-  /** True if a feature handles the record for now, so the lifecycle must leave it alone. */
+  /** Lets a feature process the record first. Returns true if the lifecycle must skip its normal processing for now. */
   intercepts(record: LiveRecord, now: number): boolean
   /** The time up to which the task's occurrences are due. Undefined if the task must wait for other tasks. */
   dueBy(record: LiveRecord, now: number, isPastDeadline: boolean): number | undefined
-  /** False if the queued run must not be offered to workers now. */
+  /** Returns false if the queued run must not be dispatched to a worker yet. */
   mayStart(run: LiveRun): boolean
   /** An attempt has ended, and the run stays open. */
   attemptEnded(run: LiveRun, end: AttemptNote['end'], at: number, error?: string): void

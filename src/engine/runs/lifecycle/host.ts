@@ -15,7 +15,10 @@ export interface RunContext extends EngineContext {
   readonly host: LifecycleHost
 }
 
-/** Only `freeze` and `calendars` exist before the lifecycle does. Constructors must not read the other members. */
+/**
+ * The engine components that the run lifecycle uses. Only `freeze` and `calendars` are created before the lifecycle, so
+ * constructors must not read the other members.
+ */
 export interface LifecycleHost {
   /** `latest` is the most recent freeze, even if it has ended. */
   readonly freeze: { readonly latest: FreezeView | undefined }
@@ -27,13 +30,16 @@ export interface LifecycleHost {
   readonly recovery: CrashRecovery
   readonly followUps: FollowUpScheduler
   readonly results: RunObserver
-  /** True if the event of a strict attempt must not be applied to its draft (strict/attempt-handover.ts). */
+  /**
+   * Passes an event of an at-most-once or exactly-once attempt to strict/attempt-handover.ts. Returns true if the
+   * caller must not apply the event, because ownership has moved or the run is being cancelled.
+   */
   diverts(run: LiveRun, event: AttemptEvent, fence?: number): boolean
-  /** Calls the task's owner (steps/remote-steps.ts). */
+  /** Sends a run's completed workflow steps to the node that now owns its task (steps/remote-steps.ts). */
   sendSteps(request: CallRequest<'remote-steps'>): Promise<CallResponses['remote-steps']>
 }
 
-/** Decides when a record is settled next (record-cache.ts). */
+/** Decides when the lifecycle next processes each record (record-cache.ts). */
 interface RecordScheduler {
   /** True once the records that were due at startup are loaded. */
   readonly hasStarted: boolean
@@ -62,7 +68,10 @@ interface CrashRecovery {
   prepare(run: LiveRun): boolean
   /** The handler of a quarantined run was invoked. */
   onHandlerStarted(run: LiveRun): void
-  /** A quarantined run has reached a wait without a crash. The caller journals the run. */
+  /**
+   * Stops treating the run as a possible cause of a crash, because its handler has suspended normally. The caller
+   * journals the run.
+   */
   clearSuspicion(run: LiveRun): void
   /** The attempt was lost for a reason that does not count against the run. */
   excuseLoss(run: LiveRun): void
@@ -78,6 +87,9 @@ export interface FollowUpScheduler {
 
 /** Notifies the callers that await results (requests/results.ts). */
 interface RunObserver {
-  /** Called before the end is synced. `isInherited`: the end was proposed in an earlier epoch. */
+  /**
+   * Called when a run ends, before the outcome is synced. `isInherited` is true if the outcome was produced under an
+   * earlier ownership term.
+   */
   ended(record: LiveRecord, run: LiveRun, isInherited: boolean): void
 }

@@ -81,7 +81,8 @@ export class MissedRuns {
       this.#attemptLog.recordOccurrencesNotRun(record, state, missed, now())
       return store.updated(record, { times: true })
     }
-    // The last occurrence is stored as a run, which distinguishes this generation of the task ID from the next.
+    // The task has no occurrences left. Store the last one as a run, so that a later task with the same ID can be told
+    // apart from this one.
     const last = new LiveRun(record, missed.to, false)
     record.addRun(last)
     endRun(last, state, now(), notRunError(state, missed.why, undefined, missed.code))

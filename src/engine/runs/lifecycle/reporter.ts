@@ -1,6 +1,6 @@
 /**
- * Reports new tasks and ended runs to the history, the event stream and waiting callers. A change to a draft is only
- * a proposal, so it is reported when it is published.
+ * Reports new tasks and ended runs to the history, the event stream and waiting callers. Changes that need a Raft
+ * commit are reported only after they are committed and applied.
  */
 
 import { NEVER } from '../../../model/task/record.ts'
@@ -39,7 +39,10 @@ export class RunReporter {
       this.#reportEnd(run, this.#lifecycle.context.store.history.add(run.record, run, isLast), false)
   }
 
-  /** A strict change is committed and applied: emits the events that were withheld while it was proposed. */
+  /**
+   * Emits the events for a change to an at-most-once or exactly-once task, once Raft has committed the change and it is
+   * applied.
+   */
   published({ record, change, draft, isNew, hasPastRun }: Published<LiveRun>): void {
     const { events, options } = this.#lifecycle
     if (draft?.life === record.life) draft.kept = record.kept

@@ -66,7 +66,8 @@ export function retryLostAttempt(
   lifecycle.hooks.attemptEnded(run, 'lost', now(), why)
   requeue(run)
   run.body = error
-  // The owner restarts the run, so it must learn of the loss.
+  // Journal the loss if it needs a Raft commit or another node owns the task. The owner must learn of the loss to
+  // restart the run.
   if (record.tenure !== undefined || !ownership().ownsTask(record)) lifecycle.writer.writeRunAndTimes(run)
 }
 
@@ -80,7 +81,7 @@ export function requeueUnstarted(lifecycle: LifecycleCore, run: LiveRun): void {
   lifecycle.settle(run.record)
 }
 
-/** A run with steps to compensate is requeued for the compensation first. */
+/** Ends the run as failed. If it has workflow steps to compensate, it is first requeued to run the compensation. */
 function failPermanently(lifecycle: LifecycleCore, run: LiveRun, at: number, error: Uint8Array): void {
   if (lifecycle.steps.startCompensation(run, error)) lifecycle.settle(run.record)
   else lifecycle.end(run, 'failed', at, error)

@@ -81,7 +81,7 @@ export class RunWriter {
     if (waiting.length > 0) commitLog().deliverFollowUps(record, waiting)
   }
 
-  /** Returns a fence that is greater than every earlier fence of the record's range. */
+  /** Returns a fencing token that is greater than every earlier token in the record's range. */
   nextFence({ range, tenure }: LiveRecord): number {
     const { store } = this.context
     const drafts = tenure && store.mesh.drafts.in(range)
@@ -89,8 +89,8 @@ export class RunWriter {
   }
 
   /**
-   * Stamps an ending run with the current epoch, so that the end wins over uncommitted states stored by an older
-   * version (model/task/merge.ts).
+   * Raises an ending run's fencing token to the current ownership term (epoch). The outcome then wins a merge against
+   * uncommitted states that an older release stored (model/task/merge.ts).
    */
   stampEpoch(run: LiveRun): void {
     if (run.record.tenure === undefined) return

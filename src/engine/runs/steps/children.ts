@@ -59,7 +59,8 @@ export class Children {
     const parent = definition.extras?.parent
     if (parent === undefined) return []
     const round = `${runIdOf(id, life, firstLife, run.instant)} ${run.retryRound}`
-    // Two owners can end one round differently. The end that wins the merge must not be dropped as a duplicate of the other.
+    // Include the state in the deduplication key. During a partition, two owners can end the same run differently, and
+    // the winning outcome must not be dropped as a duplicate.
     const from = state === 'completed' ? round : `${round} ${state}`
     const isDead = state === 'failed' && definition.policy.guarantee !== 'at-most-once'
     const retriedAs = noteOf<string>(run.steps, NOTE.retriedAs)
@@ -120,7 +121,7 @@ export class Children {
 
   /** Records the end of a child in its parent. Returns false if the step that started the child may not have reached this node yet. */
   ended(target: LiveRecord, notice: ChildNotice): boolean {
-    // A later generation will replace the target, and needs the notice too.
+    // Keep the notice if it is addressed to a newer instance of the parent task, which has not reached this node yet.
     return this.#recordEnd(target, notice) && target.life >= notice.parent.life
   }
 
@@ -128,9 +129,11 @@ export class Children {
     target: LiveRecord,
     { parent, id, ok, body, isDead, isAnswer, round = 0, retriedAs }: ChildNotice,
   ): boolean {
-    // A strict parent has no concurrent generation, so it receives the original notice.
+    // An at-most-once or exactly-once parent ignores repeated outcomes. It never exists twice, so it receives the
+    // child's original notice.
     if (isAnswer && isStrict(target.definition.policy)) return true
-    // A generation that was restored, or created concurrently, can wait for the same children. The child's id decides.
+    // A restored or concurrently created instance of the parent may wait for the same child, which is matched by ID
+    // below. A notice without a child ID applies only to the exact instance that it names.
     if (target.life !== parent.life && id === undefined) return target.life > parent.life
     const run = target.findRun(parent.instant)
     if (run === undefined) return false
@@ -176,7 +179,10 @@ export class Children {
     this.#lifecycle.writer.journal(run.record, { times: true, runs: [run] })
   }
 
-  /** Retries a child unless a user has done so. Its next end waits until the parent's owner has the step with this key. */
+  /**
+   * Retries a failed child for its parent, unless a user already has. Also records the key of the parent's step, so
+   * that the child's next outcome is delivered only once that step has reached the parent's owner.
+   */
   #retryAs(run: LiveRun, key: string | undefined): void {
     run.steps ??= new Steps()
     run.steps.add(noteEntry(run.steps, NOTE.retriedAs, key))

@@ -169,11 +169,15 @@ export class CleanUps {
   addSteps(cleanUp: LiveRun, generation: number, entries: readonly StepEntry[]): void {
     if (cleanUp.steps?.generation !== generation || cleanUp.record.gone) return
     this.#addCompleted(cleanUp, cleanUp.steps, entries)
-    // If a second owner rewrote the unchanged run state, replicas would disagree about its writer.
+    // Journal only the steps. If a new owner also rewrote the unchanged run state, replicas would disagree about which
+    // node wrote it.
     this.#lifecycle.writer.writeIncoming(cleanUp)
   }
 
-  /** A stored result is never replaced, because the entries may come from a superseded attempt. */
+  /**
+   * Adds the completed entries to the run's steps. An existing result is never replaced, because the entries may come
+   * from a superseded attempt.
+   */
   #addCompleted(run: LiveRun, steps: Steps, entries: Iterable<StepEntry>): void {
     for (const entry of entries) {
       const hasResult = entry.kind !== 'begin' && steps.get(entry.kind, entry.key)?.state === 'done'

@@ -1,6 +1,6 @@
 /**
- * Executes the notices (model/task/notices.ts) and child retry requests that arrive in this node's ranges. Each is
- * deleted in the same commit as its effect.
+ * Executes notices (model/task/notices.ts), which are internal messages between tasks, such as a child's result or a
+ * cancellation. Also executes requests to retry a child. Each is deleted in the same commit as its effect.
  *
  * During a partition, the owner of a range may lack the target of a notice, or the step that waits for it. Such a
  * notice is postponed until the target has arrived, or until no other node can have the target.
@@ -45,9 +45,15 @@ interface ChildState {
   readonly run: Run | undefined
 }
 
-/** A notice without a target is retried after this share of its age, within these bounds. Each retry writes one change. */
+/**
+ * The backoff for a notice whose target task has not arrived yet. The delay is `share` times the notice's age, within
+ * the bounds.
+ */
 const RETRY = { share: 1 / 4, minMs: 1000, maxMs: 30_000 }
-/** An inquiry waits at least this long for an unknown child, ms. The parent then receives RUN_LOST instead of waiting for ever. */
+/**
+ * How long a parent's query for a child's outcome waits if the child is unknown. The parent then receives RUN_LOST
+ * instead of waiting forever.
+ */
 const END_LOST_MS = 60_000
 
 export class Notices {
@@ -122,7 +128,7 @@ export class Notices {
     const { store, ownership, retryLater, lifecycle } = this.#parts
     if (!this.#isOurs(record)) return undefined
     const subject = store.subjectOf(id)
-    // A notice for a strict task is adopted again when a tenure begins.
+    // No retry is needed here, because the notice is processed again when Raft confirms this node as the owner.
     if (!ownership().ownsTask(subject)) return undefined
     if (!store.isBeingCreated(id)) return subject
     retryLater(() => lifecycle.settle(record))
@@ -141,7 +147,10 @@ export class Notices {
     return () => this.#deliver(record, this.#current(id, target))
   }
 
-  /** An inherited trigger also runs if its one-off task has finished. */
+  /**
+   * Delivers a manual trigger that was made on the other side of a partition. If the one-off task has already finished,
+   * it is reopened for that run.
+   */
   async #trigger(record: LiveRecord): Promise<() => void> {
     const { store, commitLog, lifecycle } = this.#parts
     const id = noticeTargetOf(record.id)
@@ -180,7 +189,8 @@ export class Notices {
     if (isCancel(record.definition)) lifecycle.cancellation.cancelUnlessFinished(target)
     else if (isInheritance(record.definition)) {
       const notice = decodeNotice(record) as InheritanceNotice
-      // The writer may know the surviving generation from an unfinished range copy, which causal order does not cover.
+      // The notice is for a newer instance of the task, which has not arrived yet. Its sender may have seen that
+      // instance in an unfinished range copy.
       if (target.life < notice.parent.life) return false
       if (shouldInherit(target, notice, record.definition.madeAt)) inherit(this.#parts, target, notice)
     } else return children.ended(target, decodeNotice(record))
@@ -205,13 +215,17 @@ export class Notices {
     return () => undefined
   }
 
-  /** Answers an inquiry from the committed state of the child. A child that has not ended will report its end itself. */
+  /**
+   * Responds to a parent's query for a child's outcome, using committed state only. An unfinished child needs no
+   * response, because it reports its outcome when it ends.
+   */
   async #respondToInquiry(record: LiveRecord): Promise<() => void> {
     const { store, lifecycle, children, ownership, now } = this.#parts
     const { inquirer, again } = decodeNotice(record) as InquiryNotice
     let state = await this.#stateOfChild(record.range, noticeTargetOf(record.id))
     if (again !== undefined && !state.isPending && state.run === undefined) {
-      // A retry request normally has no end of its own. Until the request is executed, the child still has its previous failure.
+      // The ID belongs to a request to retry a child, so look up the retried child instead. Until the request has
+      // executed, that child still shows its previous failure, which must not be reported.
       const wasExecuted = store.lastGenerationOf(state.id) !== undefined
       const retried = await this.#stateOfChild(record.range, again)
       const isRetried = noteOf(retried.run?.steps, NOTE.retriedAs) === inquirer.child

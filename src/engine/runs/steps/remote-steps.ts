@@ -59,7 +59,8 @@ export class RemoteSteps {
     const entries = message.entries.filter(isCompleted)
     const isFirst = entries.some(isBeginning)
     if (!isFirst && !entries.some(({ kind }) => CALL_KINDS.includes(kind))) return
-    // A strict attempt also stages its steps as reports, but a report cannot create the clean-up.
+    // An at-most-once or exactly-once attempt already sends its steps through strict/attempt-handover.ts. That path
+    // cannot create a cleanup task, so send the first step and any steps after a cancellation here too.
     if (run.isFenced && !isCancelled && !isFirst) return
     const { id, life, firstLife } = run.record
     const request: Request = {

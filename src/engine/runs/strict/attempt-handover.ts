@@ -1,12 +1,14 @@
 /**
- * Attempt handover: keeps a strict attempt alive after its node has lost the epoch, as happens in every rolling restart.
+ * Keeps an at-most-once or exactly-once attempt running after its node has lost ownership, as happens in every rolling
+ * restart.
  *
- * Such an attempt is detached. Its node may no longer change the run, so it stages each step and the outcome as a report. The holder of the
- * epoch accepts a report if the run still has the attempt's fence (inbox.ts). Reports are replicated records, so an outcome also survives
- * when all nodes stop together.
+ * Such an attempt is called detached. Its node may no longer change the run, so it stores each step and the outcome as
+ * a report. The new owner accepts a report if the run still has the attempt's fencing token (inbox.ts). Reports are
+ * replicated records, so an outcome survives even if all nodes stop together.
  *
  * Invariants:
- * - Every event of an attempt is either published or staged as a report. An event may be both, because accepting it twice has no effect.
+ * - Every event of an attempt is either committed or stored as a report. An event may be both, because accepting it
+ *   twice has no effect.
  * - A handler continues after a step only when that step is committed.
  */
 
@@ -25,7 +27,10 @@ import { type AttemptEvent, cloneEvent, encodeReport } from './report.ts'
 
 interface DetachedAttempt {
   readonly run: LiveRun
-  /** The latest report or the claim. The owner's response counts only if the owner has applied this change. */
+  /**
+   * The ID of the latest change written for this attempt: its start or its latest report. The owner's response counts
+   * only if the owner has applied this change.
+   */
   dot: Dot
   /** The number of the handler's latest step message that is not confirmed yet, or 0. */
   unconfirmed: number
@@ -48,7 +53,7 @@ export class AttemptHandover {
   readonly #inbox: StrictInbox
   /** The detached attempts by task ID and then by fencing token. */
   readonly #detached = new Map<string, Map<number, DetachedAttempt>>()
-  /** Ranges in which reports of this node may still wait. */
+  /** The ranges in which this node has written attempt reports that the owner may not have processed yet. */
   readonly #reported = new Set<number>()
   readonly #timer: EarliestTimer
   #polls = 0
@@ -65,8 +70,8 @@ export class AttemptHandover {
   }
 
   /**
-   * Sees each event of a strict attempt first. Returns true if the caller must not apply the event to the draft, because the attempt is
-   * detached or a cancel of the run is proposed.
+   * Receives each event of an at-most-once or exactly-once attempt before the lifecycle does. Returns true if the
+   * caller must not apply the event, because this node has lost ownership or the run is being cancelled.
    */
   diverts(run: LiveRun, given: AttemptEvent, fence = run.dispatchedFence): boolean {
     if (this.#inbox.isAccepting) return false
@@ -75,7 +80,8 @@ export class AttemptHandover {
     const { attempt } = run
     const enteredAt = run.steps?.attemptStartedAt ?? 0
     const isCancelled = isRunEnd(run.state)
-    // The clean-up starts as soon as the attempt ends, so the step cannot wait for the commit of the cancel.
+    // Pass a step that finished after the cancellation to the cleanup task now. The cleanup starts as soon as the
+    // attempt ends, so the step cannot wait for the cancellation to commit.
     if (isCancelled && tenure.isOpen && event.kind === 'steps')
       this.#parts.lifecycle.steps.afterCancel(run, event.bytes)
     tenure.after(fate => {
@@ -96,7 +102,7 @@ export class AttemptHandover {
       )
   }
 
-  /** Starts tracking the attempts that became detached when this node lost their epoch. */
+  /** Starts tracking the attempts that are still running here after this node lost ownership of their ranges. */
   detach(): void {
     for (const run of this.#parts.running()) if (run.record.tenure?.isOpen === false) this.#entryOf(run)
   }
@@ -127,9 +133,12 @@ export class AttemptHandover {
     return this.#detached.get(record.id)?.has(fence) === true || this.#inbox.hasReport(record.range, fence)
   }
 
-  /** A stored record has changed: aborts its detached attempts that no longer count. */
+  /**
+   * Called when a stored record changes. Aborts the task's attempts on this node if their run has ended or was
+   * restarted.
+   */
   changed(record: LiveRecord): void {
-    // An outbox entry has the id of the task that it creates, but none of its runs.
+    // Ignore outbox entries. They share the task's ID but have no runs, so its attempts would wrongly be aborted.
     if (this.#detached.size === 0 || record.outbox) return
     for (const [fence, entry] of this.#detached.get(record.id) ?? []) {
       const run = record.findRun(entry.run.instant)
@@ -187,7 +196,8 @@ export class AttemptHandover {
   #tick(): void {
     const { clock, store } = this.#parts
     const now = clock.monotonic()
-    // An older node may have become the owner since the report was written.
+    // Recheck unprocessed reports. If an older release has become the owner, it ignores them, and this node must apply
+    // them itself.
     for (const range of this.#reported)
       if (staged(store, range, 'report').length === 0) this.#reported.delete(range)
       else this.#inbox.scheduleProcessing(range)
@@ -206,7 +216,10 @@ export class AttemptHandover {
     else if (this.#detached.size + this.#reported.size > 0) this.#timer.fireBy(now + POLL_MS_MAX)
   }
 
-  /** Only the owner knows whether reports were accepted. This node may no longer be a replica of the range. */
+  /**
+   * Asks the owner whether the attempt is still valid and its reports were accepted. Local state is not enough, because
+   * this node may no longer replicate the range.
+   */
   #poll(entry: DetachedAttempt): void {
     const { run, dot } = entry
     entry.isPolling = true
@@ -237,7 +250,8 @@ export class AttemptHandover {
       n: dot.n,
     } as const
     if (!ownership().hasOlderOwner(range)) return ask<'attempt'>(request)
-    // This node has written the steps itself (inbox.ts), so they count once they are replicated.
+    // The owner runs an older release, so this node has written the steps itself (inbox.ts). Confirm them once they are
+    // replicated.
     const response = await this.#inbox.stateOf(request)
     const position = commitLog().position()
     position.addAll(range, store.stored(range, id)?.dots ?? [])

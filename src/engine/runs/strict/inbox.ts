@@ -1,9 +1,10 @@
 /**
- * The strict inbox: turns staged records into proposals. Only the holder of an epoch may change strict tasks, so other writers stage their
- * input: reports of detached attempts (attempt-handover.ts), and strict follow-ups of at-least-once runs.
+ * Applies input that is waiting for a Raft commit. Only the owner that Raft has confirmed may change at-most-once and
+ * exactly-once tasks, so other writers leave their input in staged records. These are reports from attempts on former
+ * owners (attempt-handover.ts), and follow-up tasks scheduled by at-least-once runs.
  *
- * Invariant: a staged record is dropped in the same proposal as its effect. A node with an outdated epoch can therefore neither accept nor
- * lose one.
+ * Invariant: a staged record is dropped in the same commit as its effect. An outdated owner can therefore neither
+ * accept nor lose one.
  */
 
 import { ByteReader } from '../../../lib/bytes.ts'
@@ -65,7 +66,8 @@ export class StrictInbox {
     const { taskId = id, instant = 0 } = parseRunId(id) ?? {}
     const range = store.rangeOf(taskId)
     await store.loadStored([taskId])
-    // Until a node holds the epoch, it may not have loaded the reports from its index.
+    // Respond `pending` until this node is the confirmed owner and has the caller's latest change. Before that, it may
+    // not have loaded the attempt's reports.
     const isInformed = this.#roleIn(range) !== undefined && ownership().hasApplied(range, actor, n)
     if (!isInformed || this.hasReport(range, fence)) return { state: 'pending', news: null }
     const run = store.stored(range, taskId)?.findRun(instant)
@@ -83,7 +85,10 @@ export class StrictInbox {
     return { state: 'running', news }
   }
 
-  /** `direct`: the owner runs an older version, which ignores staged records and expects every node to write strict changes itself. */
+  /**
+   * Returns how this node may apply the range's pending input. `holder` means that it is the Raft-confirmed owner.
+   * `direct` means that the owner runs an older release, which expects each node to write its own changes.
+   */
   #roleIn(range: number): 'holder' | 'direct' | undefined {
     const { store, ownership } = this.#parts
     if (ownership().ownsTask(store.subjectIn(range, true))) return 'holder'
@@ -96,7 +101,8 @@ export class StrictInbox {
     const accept = (): void => {
       for (const input of inputs) {
         if (!this.#isWaiting(input.item)) continue
-        // Without an epoch nothing would keep two replicas from accepting the same item.
+        // When writing without Raft, apply only this process's own items. Otherwise, two replicas could apply the same
+        // item.
         if (store.mesh.drafts.isBypassed && !this.#isOwn(input.item)) continue
         input.accept()
         unstage(store, input.item.parts)
@@ -179,7 +185,10 @@ export class StrictInbox {
     }
   }
 
-  /** Emits `late-end` for an outcome that does not count. A report may also repeat an outcome that its node had committed already. */
+  /**
+   * Emits a `late-end` event for the outcome of a superseded attempt, unless the report only repeats an outcome that
+   * was already committed.
+   */
   #reject(range: number, { task, handler, run, attempt, fence, event }: Report): void {
     const { store, events } = this.#parts
     if (event.kind !== 'outcome' || !['completed', 'failed', 'fatal'].includes(event.outcome.kind)) return

@@ -40,7 +40,10 @@ export function writeReceipt(store: TaskStore<LiveRun>, id: string, source: numb
 
 export class Receipts {
   readonly #parts: StrictParts
-  /** Due receipts, each with the time from which it may be dropped, monotonic ms. Undefined until the source has confirmed. */
+  /**
+   * The deduplication receipts that await cleanup, each with the monotonic time from which it may be deleted. The time
+   * is undefined until the sender confirms that it will not redeliver.
+   */
   readonly #due = new Map<LiveRecord, number | undefined>()
   readonly #timer: EarliestTimer
 

@@ -1,4 +1,7 @@
-/** Encodes reports. A report describes an event of a strict attempt for the node that holds the range's epoch. */
+/**
+ * Encodes the reports with which a former owner tells the current owner about a step or outcome of an at-most-once or
+ * exactly-once attempt.
+ */
 
 import {
   ascii,

@@ -1,6 +1,6 @@
 /**
- * Coordinates strict (at-most-once and exactly-once) runs in a mesh. Reacts to published changes, and to the start and
- * end of a tenure, the period in which this node holds a range's epoch.
+ * Coordinates at-most-once and exactly-once (strict) runs in a mesh. Reacts when Raft commits a change, and when this
+ * node's confirmed ownership of a range (its tenure) begins or ends.
  */
 
 import { isStrict } from '../../../model/task/policy.ts'
@@ -25,7 +25,7 @@ export class StrictRuns {
   readonly inbox: StrictInbox
   readonly handover: AttemptHandover
   readonly receipts: Receipts
-  /** Ranges whose tenure has begun or ended in this turn. */
+  /** The ranges whose Raft-confirmed ownership this node gained or lost in this turn. */
   readonly #changed = new Set<number>()
 
   constructor(parts: StrictRunsParts) {
@@ -53,7 +53,10 @@ export class StrictRuns {
     this.served(range)
   }
 
-  /** Takes the runs of a discarded draft out of the queue. Attempts that are with a worker continue, detached. */
+  /**
+   * Dequeues the runs of a record whose uncommitted changes were discarded. Attempts that are already on a worker
+   * continue.
+   */
   discarded(draft: LiveRecord): void {
     const { lifecycle, recordCache } = this.#parts
     for (const run of draft.runs) lifecycle.dispatcher.withdraw(run)
@@ -73,13 +76,14 @@ export class StrictRuns {
     if (record.outbox) return
     lifecycle.reporter.published(published)
     this.handover.changed(record)
-    // A change made through a local draft has already passed through the lifecycle.
+    // Process the change like one from another node, unless this node's lifecycle made it and so has already handled
+    // it.
     if (draft === undefined || !isStrict(record.definition.policy))
       takeover.applied({ ...published, ended: [] })
     else if (before !== undefined) recordCache.disarm(before)
   }
 
-  /** Adopts the records of ranges whose tenure began or ended. Called at the end of each turn. */
+  /** Reprocesses the records of ranges whose Raft-confirmed ownership has changed. Called at the end of each turn. */
   endTurn(): void {
     if (this.#changed.size === 0) return
     const { store, lifecycle, recordCache, ownership } = this.#parts

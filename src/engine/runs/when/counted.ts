@@ -1,22 +1,26 @@
 /**
- * Deduplicates the completions that a `when` task receives. A mark is redelivered until its sender receives the acknowledgement, and
- * both sides of a partition may complete the same run.
+ * Deduplicates the completion messages (markers) that a `when` task receives from its dependencies. A marker is
+ * redelivered until it is acknowledged, and both sides of a partition may complete the same run.
  *
- * A timestamp cannot identify a duplicate, because clocks differ and can be set back. So the `counted` mark lists the ids of recently
- * counted completions. Timestamps decide only about a mark that arrives late and is older than the whole list.
+ * A timestamp cannot identify a duplicate, because clocks differ and can be set back. So the task stores the IDs of its
+ * recently consumed completions in a `counted` marker. Timestamps are used only for a marker that arrives late and is
+ * older than that whole list.
  */
 
 import { hash32 } from '../../../lib/hash.ts'
 import type { CountedCompletion, Marker, StoredMarker } from './markers.ts'
 
-/** Completions remembered per awaited task. Each adds about 27 bytes to the `counted` mark. */
+/** The number of completions per dependency that are remembered for deduplication. Each takes about 27 bytes. */
 const RECENT_MAX = 16
-/** The request log recognizes a redelivered mark for longer than this, ms. */
+/**
+ * A completion that took longer than this to arrive may be a duplicate. The request log already filters out faster
+ * redeliveries.
+ */
 const LATE_MS = 30_000
 
 type Counted = NonNullable<Marker['took']>
 
-/** The content of the `counted` mark for a run that consumes these completions. */
+/** Returns the updated list of recently consumed completions, to store when a run consumes `completions`. */
 export function countedAfter(completions: readonly StoredMarker[], previous: Marker | undefined): Counted {
   return completions.map(({ from, at, record }) => {
     const earlier = previous?.took?.find(([task]) => task === from)?.[2] ?? []
@@ -32,13 +36,14 @@ export function wasCounted(
   const entry = counted?.took?.find(([task]) => task === from)
   if (entry === undefined) return false
   const [, lastAt, recent] = entry
-  // A hybrid logical clock does not follow the wall clock backwards.
+  // Estimate the send time with the sender's logical clock too, because its wall clock may have been set back.
   const sentAt = Math.max(at, hlc / 1000)
   const isLate = record.hlc / 1000 - sentAt > LATE_MS
-  // Earlier releases write no list.
+  // Earlier releases stored no list of completion IDs, so compare timestamps instead.
   if (recent === undefined) return at === lastAt || (isLate && sentAt < lastAt)
   const idHash = hash32(record.id, 0)
-  // A task id that is forgotten and then reused can repeat a run id.
+  // A known ID is a duplicate, unless the completion is newer and arrived promptly. A deleted and recreated task can
+  // produce the same run ID again.
   if (recent.some(([hash]) => hash === idHash)) return at <= lastAt || isLate
   return isLate && recent.length === RECENT_MAX && recent.every(([, countedAt]) => sentAt < countedAt)
 }

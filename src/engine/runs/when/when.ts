@@ -42,7 +42,10 @@ import {
   stampOf,
 } from './markers.ts'
 
-/** How long a marker waits for the marker that it supersedes, or for its task. */
+/**
+ * How long a dependency message (marker) that arrived out of order is kept. It waits for its task, or for the
+ * subscription that it cancels.
+ */
 const UNMATCHED_RETENTION_MS = 86_400_000
 /** The delay before rechecking a task that failed to load, or a strict task that this node does not own yet. */
 const RECHECK_DELAY_MS = 1000
@@ -184,7 +187,8 @@ export class TaskDependencies {
     const subscriptions = latestSubscriptions(this.#markers.of(record.id)).filter(
       subscription => subscription.at < endedAt && copy?.sender.coversAll(subscription.record.dots) !== true,
     )
-    // In a stream of changes a mark precedes its completion, so the request log already has the mark.
+    // Omit the completion markers that the other node did write. They replicate before the completion itself, so the
+    // request log already has them.
     return this.markersForEnd(run, state, endedAt, body, subscriptions).filter(bytes => {
       const { caller, n: number } = readDefinitionRequest(new ByteReader(bytes))
       return [number, outboxRequestNumber(number)].every(
@@ -262,7 +266,10 @@ export class TaskDependencies {
     else this.#lifecycle.expiry.drop(record)
   }
 
-  /** A strict task consumes its markers inside a proposal, so the markers survive if the proposal is discarded. */
+  /**
+   * Processes the task's dependency completions if this node owns it, or else checks again later. They are consumed in
+   * the same commit as the new run, so they survive if that commit fails.
+   */
   #countIfOwned(id: string, record: LiveRecord | undefined): void {
     const { store, ownership, commitLog } = this.#parts
     const subject = store.subjectOf(id)
@@ -286,7 +293,8 @@ export class TaskDependencies {
     for (const mark of ends) {
       if (mark === counted) continue
       const isWanted = isOfGeneration(mark) && all.includes(mark.from)
-      // This replica may not have received the task or its latest definition yet.
+      // Keep a marker that is addressed to a newer definition of the task, which this replica may not have received
+      // yet.
       if (!isWanted && compareStamps(mark.stamp, known) > 0) this.#dropWhenExpired(mark)
       else if (
         isWanted &&
@@ -343,7 +351,8 @@ function inheritsMarkers(
   { life, firstLife, definition }: LiveRecord,
   [collectedIn]: DefinitionStamp,
 ): boolean {
-  // A greater generation has lost against this strict task (model/task/strict-precedence.ts), but its `waits` marks have the greater stamp.
+  // An at-most-once or exactly-once task can supersede an instance with a higher generation
+  // (model/task/strict-precedence.ts). Completions still carry that instance's stamp, so accept them.
   if (collectedIn > life) return isStrict(definition.policy)
   return collectedIn === life || firstLife
 }

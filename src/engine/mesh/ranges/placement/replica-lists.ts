@@ -94,7 +94,7 @@ class ReplicaSetBuilder {
         replacements: member => this.#replacements(member),
       })
       if (chain === undefined) break
-      // A swap can prevent a later one in the same list; the earlier ones remain valid.
+      // Stop at the first swap that an earlier swap has made impossible. The swaps already made remain valid.
       for (const swap of chain) if (!this.#trySwap(swap)) break
     }
     this.#recountZones(range)
