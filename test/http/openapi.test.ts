@@ -64,7 +64,7 @@ test('every node method has a route or a documented exemption', () => {
   const inner = new Set([
     'constructor',
     'bufferEventsUntil',
-    'tell',
+    'logWarningsTo',
     'serve',
     'changed',
     'closeExtensions',

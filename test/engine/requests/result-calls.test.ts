@@ -18,7 +18,7 @@ function slowCalls(): { calls: Calls; read: () => Promise<void> } {
     decided: () => undefined,
     loadStored: () => new Promise<readonly LiveRecord[]>(resolve => (read = () => resolve([LIVE]))),
   }
-  const ownership = { isShared: false, refusal: () => undefined }
+  const ownership = { isShared: false, rejection: () => undefined }
   const order = new TaskOrder()
   const parts = {
     store,
