@@ -60,8 +60,8 @@ export function useAutoReload({ view, id }: Route): void {
 }
 
 /**
- * The version of the loaded page, which covers its security policy. Undefined if the browser does not expose
- * Server-Timing.
+ * The version of the dashboard that this tab loaded, from the Server-Timing header. The version also changes when the
+ * Content Security Policy changes. Undefined if the browser does not expose the header.
  */
 const loadedVersion = (
   performance.getEntriesByType('navigation')[0] as PerformanceNavigationTiming | undefined

@@ -6,7 +6,7 @@ import { forecastRecurrence, type Recurrence } from '../src/model/task/schedule/
 import { calendarsOf, type RecurringSchedule } from '../src/model/task/schedule/schedule.ts'
 import type { TaskView } from '../src/model/task/views.ts'
 
-/** Lets consecutive pages of tasks share one calendar request. */
+/** How long fetched calendars are reused, so that loading several pages of tasks needs only one calendar request. */
 const CACHE_TTL_MS = 3000
 
 export let calendars: CalendarsByName = new Map()

@@ -28,6 +28,7 @@ interface ConfirmProps {
   title: string
   /** The label of the confirming button. */
   action: string
+  /** The minimum role that the action requires. */
   needs: Role
   call: () => Promise<unknown>
   /** The notification to show after the call succeeds. */

@@ -136,7 +136,10 @@ const TIME_OPTIONS =
   )
 const RETRY_FIELDS: readonly Field[] = ['attempts', 'retryKind', 'retryBase', 'retryMaxDelay']
 
-/** Throws INVALID if the payload is not JSON. `validateDraft` checks everything else. */
+/**
+ * Converts the form's fields to task options. Throws INVALID if the payload is not JSON. `validateDraft` checks
+ * everything else.
+ */
 export function optionsOf(draft: Draft, task?: TaskView): TaskOptions {
   const before = task === undefined ? EMPTY : draftOf(task)
   const isEdited = (...fields: readonly Field[]): boolean =>
@@ -173,7 +176,8 @@ export function optionsOf(draft: Draft, task?: TaskView): TaskOptions {
 
 /** Returns the options that reschedule the task without changing it. */
 export function currentOptions(task: TaskView): TaskOptions {
-  // With `keyTtl`, the update would be ignored as a duplicate. The node preserves the occurrence count itself.
+  // Drop the exported fields that an update must not send. With `keyTtl`, the node would ignore the update as a
+  // duplicate of the idempotency key. The node preserves the occurrence count itself.
   const { keyTtl: _, occurrences: _fired, paused: _paused, ...options } = toExportedTask(task)
   return options
 }
@@ -212,7 +216,7 @@ function timesOf(draft: Draft, anchor: TaskOptions['anchor']): object {
   return { every: every.trim(), from, anchor, tz: hasLocal ? tz : undefined, ...limits }
 }
 
-/** At-most-once tasks accept only `retry: false`. */
+/** Builds the `retry` option from the form's fields. At-most-once tasks accept only `retry: false`. */
 function retryOf({ guarantee, attempts, retryKind, retryBase, retryMaxDelay }: Draft): unknown {
   if (guarantee === 'at-most-once' || attempts.trim() === '1') return false
   return omitUndefined({
@@ -223,7 +227,7 @@ function retryOf({ guarantee, attempts, retryKind, retryBase, retryMaxDelay }: D
   })
 }
 
-/** Non-numeric text is returned unchanged, so that the validation error can quote it. */
+/** Parses a numeric form field. Non-numeric text is returned as a string, so that the validation error can quote it. */
 function numberOf(text: string): number | string | undefined {
   const written = trimmedOrUndefined(text)
   return written === undefined || Number.isNaN(Number(written)) ? written : Number(written)

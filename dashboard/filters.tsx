@@ -5,8 +5,8 @@ import { hrefOf, type Route } from './route.ts'
 import { goTo } from './use-route.ts'
 
 /**
- * Changing the state adds a browser history entry. Text filters replace the entry, so that Back does not step through
- * keystrokes.
+ * Stores a filter value in the URL. The state filter adds a browser history entry. Text filters replace the current
+ * entry, so that Back does not step through keystrokes.
  */
 export function setFilter({ view, query }: Route, field: string, value: string): void {
   goTo(hrefOf(view, undefined, { ...query, [field]: value }), field !== 'state')

@@ -34,7 +34,9 @@ const NAMES_SHOWN = 12
 
 interface ForecastProgress {
   readonly forecast: Forecast
+  /** The number of tasks loaded so far. */
   readonly seen: number
+  /** True once all tasks have been loaded. */
   readonly isWhole: boolean
   readonly error?: CarillonError | undefined
 }

@@ -14,6 +14,7 @@ const FAILURES_FOR_ERROR = 3
 
 export interface Issue {
   readonly key: string
+  /** True for an error, and false for a warning. */
   readonly isBad: boolean
   readonly title: string
   readonly reason: string

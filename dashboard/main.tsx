@@ -54,7 +54,10 @@ const VIEWS: readonly {
 
 /** The placeholder token that is used when the host application authenticates the user. */
 const APP_SESSION_TOKEN = ''
-/** How long the sign-in form keeps waiting for a busy tab to share its token. */
+/**
+ * A new tab asks the other open dashboard tabs for their token. This is how long it still accepts a late reply after it
+ * has shown the sign-in form.
+ */
 const LATE_TAB_MS = 5000
 
 function App({ first }: { first: string | undefined }): JSX.Element {
@@ -180,7 +183,8 @@ function Connection({ signOut }: { signOut: (why: string) => void }): JSX.Elemen
   const isUnauthorized = error?.code === 'UNAUTHORIZED'
   useEffect(() => {
     if (!isUnauthorized) return undefined
-    // The token may be valid only on the original node, so wait for that node to return.
+    // The node that the dashboard failed over to rejects the token. The token may be valid only on the original node,
+    // so wait for that node to return instead of signing out.
     if (mesh.url !== BASE_URL) return mesh.stayAtOrigin()
     // Delay the sign-out, because a node that has just lost its peers may not know the token yet.
     const timer = setTimeout(() => signOut('The token is no longer valid. Sign in again.'), 6000)
@@ -210,8 +214,8 @@ function nodeOf({ mesh, store, name }: StatusView): string {
 }
 
 /**
- * Returns undefined if the host application rejects the user. Other errors are left to the views, which show them and
- * retry.
+ * Checks whether the user is signed in to the application that hosts the dashboard. Returns the placeholder token, or
+ * undefined if the application rejects the user. Other errors are left to the views, which show them and retry.
  */
 function authenticateViaApp(): Promise<string | undefined> {
   return new Mesh(BASE_URL, undefined).calls.caller().then(

@@ -8,7 +8,10 @@ import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
 import { formatDuration, MEMBER_STATES, nodeText, numberText, pluralize, sentence } from './format.ts'
 import type { Issue } from './issues.ts'
 
-/** Each node starts tasks by its own clock, so users notice a skew of this size. */
+/**
+ * The clock skew between nodes at which the dashboard warns. Each node starts tasks by its own clock, so skew makes
+ * tasks start early or late.
+ */
 const SKEW_MS = 500
 /** The tolerance for the browser's clock is larger, because the measurement includes request latency. */
 const BROWSER_SKEW_MS = 10_000

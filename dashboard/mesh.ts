@@ -31,6 +31,7 @@ export interface TasksFilter {
 
 export interface Page<T> {
   readonly items: readonly T[]
+  /** The cursor of the next page, or null on the last page. */
   readonly after: string | null
 }
 
@@ -53,7 +54,10 @@ export class Mesh {
   readonly #eventListeners = new Set<(events: readonly MeshEvent[]) => void>()
   readonly #stopped = new AbortController()
   readonly #cache = new Map<string, Cached<unknown>>()
-  /** One token for each view whose requests currently get no response. */
+  /**
+   * Holds one placeholder object for each view whose requests get no response. The dashboard counts as disconnected
+   * while the set is not empty.
+   */
   readonly #disconnectedViews = new Set<object>()
   #lastResponseAt = Date.now()
   /** The time of the last response before the current outage. Undefined while all views get responses. */
@@ -299,8 +303,8 @@ interface Cached<T> {
 }
 
 /**
- * An interval that disables polling and the cache, for data that the user edits. A refresh would disturb the edit, and
- * saving a cached value would restore stale data.
+ * Pass this as the interval of `useLoaded` to disable polling and the offline cache. Use it for data that the user
+ * edits: a refresh would disturb the edit, and saving a cached value would restore stale data.
  */
 export const LOAD_ONCE = 2 ** 31 - 1
 
@@ -313,6 +317,7 @@ export interface Loaded<T> {
   /** The time at which `value` was loaded. */
   readonly at: number | undefined
   readonly error: CarillonError | undefined
+  /** Reloads the data now. */
   readonly again: () => void
 }
 

@@ -6,8 +6,8 @@ import type { ErrorGroup } from './error-groups.ts'
 import { numberText, pluralize } from './format.ts'
 
 /**
- * Failed runs that were since retried need no attention, so they are counted separately. `isComplete` means that
- * `groups` contains every unresolved failure.
+ * Returns a summary such as '120 runs finished. 3 failed.' Failed runs that were since retried need no attention, so
+ * they are counted separately. `isComplete` means that `groups` contains every unresolved failure.
  */
 export function outcomeSummary(
   counts: readonly RunCount[],

@@ -224,7 +224,10 @@ export function Overview(): JSX.Element {
   )
 }
 
-/** The tasks of one handler usually fail for the same reason, so one error per handler is enough. */
+/**
+ * Picks one failed task ID per handler, so that its error can be fetched. The tasks of one handler usually fail for the
+ * same reason.
+ */
 function onePerHandler(failed: readonly TaskView[]): string[] {
   const groups = [...Map.groupBy(failed, ({ name }) => name).values()]
   return groups.slice(0, ERRORS_LOADED).flatMap(([first]) => first?.id ?? [])
@@ -264,7 +267,8 @@ function useRecentRuns(): RecentRuns {
         changed()
       }
     }
-    // If loading fails, the charts start now. The view reports connection errors separately.
+    // If the history cannot be loaded, the charts show only the runs from now on. The view reports connection errors
+    // separately.
     load().catch(() => undefined)
     const unsubscribe = mesh.listen(events => {
       runs.applyEvents(events)

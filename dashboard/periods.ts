@@ -5,7 +5,8 @@ const EVENING = 18
 const MORNING = 8
 
 export const PERIODS = [
-  // Rounding can add up to an hour to this period, so its heading shows the start time instead of a fixed phrase.
+  // The start is rounded down to the hour, so "Last hour" can cover almost two hours. It has no `words`, which makes
+  // the heading show the actual start time.
   { id: 'hour', title: 'Last hour', words: undefined },
   { id: 'night', title: 'Last night', words: 'Last night' },
   { id: 'day', title: '24 hours', words: 'In the last 24 hours' },

@@ -45,6 +45,7 @@ export interface TotalView {
   readonly onTime: number | null
   readonly p50: number | null
   readonly p99: number | null
+  /** The longest sampled start delay, in milliseconds. */
   readonly latest: number
 }
 

@@ -5,7 +5,7 @@ import { useContext } from 'preact/hooks'
 import { ROLES, type Role } from '../src/api/contracts/access.ts'
 import { useLoaded, useMesh } from './mesh.ts'
 
-/** The role is read-only until the node reports it. */
+/** Holds the user's role. It defaults to the read-only `viewer` until the node reports the real role. */
 const RoleContext = createContext<Role>('viewer')
 
 /** Returns true if the user has at least this role. Pass the role that the HTTP route requires. */

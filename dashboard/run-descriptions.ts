@@ -65,7 +65,10 @@ export function describeRun(run: RunView, task: TaskView | null, now: number): s
 
 /** For these states, the node's explanation is more informative than the run record. */
 const STATES_EXPLAINED_BY_NODE: ReadonlySet<string> = new Set(['queued', 'missed', 'skipped'])
-/** The reason codes that the generated sentences already cover. */
+/**
+ * The reason codes of `explain()` that are not shown separately, because this file's own description of the run already
+ * says the same.
+ */
 const COVERED_REASONS: ReadonlySet<string> = new Set([
   ...['completed', 'failed', 'cancelled', 'late', 'attempt-failed', 'attempt-lost', 'ran-twice'],
   ...['running', 'retry', 'lost', 'steps', 'held'],

@@ -152,7 +152,7 @@ function outcomeKey({ id, endedAt }: RunView): string {
   return `${id} ${endedAt}`
 }
 
-/** Also offers the node named in the URL, even if that node has left the mesh. */
+/** A dropdown that filters runs by node. It includes the node named in the URL, even if that node has left the mesh. */
 function NodeFilter({ place }: { place: Route }): JSX.Element | null {
   const { calls } = useMesh()
   const { node = '' } = place.query

@@ -43,6 +43,7 @@ export class TaskList {
   rows: TaskRow[] = []
   /** The number of tasks fetched, including those that do not match the search. */
   seen = 0
+  /** True once the last page has been loaded. */
   isWhole = false
   error: unknown
 

@@ -250,7 +250,10 @@ function Row({
 
 const isWorkerEvent = ({ type }: MeshEvent): boolean => type === 'no-worker'
 
-/** Problems take precedence over the task's state, because a task that fails every night is still `scheduled`. */
+/**
+ * The icon and label in a task's State column. A missing handler or a failed run is shown instead of the state, because
+ * a task that fails every night is still `scheduled`.
+ */
 function StateMark({
   row: { state, open, failures },
   isServed,

@@ -9,7 +9,10 @@ import {
 import { pluralize } from './arguments.ts'
 
 const NAMES_MAX = 100
-/** Old events are rarely of interest. */
+/**
+ * The maximum number of titles to list for events outside the imported date range. It is low because old events are
+ * rarely of interest.
+ */
 const OUT_OF_RANGE_MAX = 5
 
 export function reportLines({ taken, leftOut }: CalendarReport): string[] {

@@ -14,7 +14,10 @@ import { loadModule } from './up/handlers-file.ts'
 
 /** Startup counts as complete when no handler has been registered for this long. */
 const QUIET_MS = 2000
-/** Replaces `QUIET_MS` once the application has called `listen()`. */
+/**
+ * The shorter wait for more handlers that applies once the application has called `listen()`, which usually ends its
+ * startup.
+ */
 const LISTENING_QUIET_MS = 200
 const START_MS_MAX = 30_000
 const POLL_MS = 50
@@ -37,7 +40,8 @@ export async function handlersOfApp(path: string): Promise<Record<string, unknow
     quietMs = LISTENING_QUIET_MS
   })
 
-  // An entry file may finish loading before the application has started, or await the application's end.
+  // Watch the import only for errors instead of awaiting it. The entry file may finish loading before the handlers are
+  // registered, or may not finish until the application exits.
   const failure = new Promise<never>((_, reject) => {
     loadModule(path, 'the application').catch(reject)
     process.once('unhandledRejection', reject)

@@ -55,6 +55,7 @@ const STDIN_BYTES_MAX = 256 * 1024 * 1024
 const NODE_FLAGS: readonly Flag[] = ['--data', '--url', '--token-file', '--join', '--mesh']
 
 export class CommandContext {
+  /** The process's streams, environment variables and clock. */
   readonly world: CliEnvironment
   readonly json: boolean
   readonly #outColour: boolean

@@ -221,7 +221,10 @@ async function explainMissingApi({ world }: CommandContext, dataDir: string): Pr
   return undefined
 }
 
-/** The API of the first live node in the slots. */
+/**
+ * Returns the API of the first live node in the slots. Slots are the `slot-N` subdirectories that let several processes
+ * share one data directory.
+ */
 async function slotApi(
   context: CommandContext,
   slots: readonly string[],
@@ -252,7 +255,10 @@ async function slotApi(
   return first.api
 }
 
-/** Returns the paths of a data directory's slots in numeric order. */
+/**
+ * Returns a data directory's `slot-N` subdirectories in numeric order. Each process that shares the directory uses one
+ * slot.
+ */
 export async function slotsOf(dataDir: string): Promise<string[]> {
   const names = await readdir(dataDir).catch(() => [])
   const numbers = names.map(name => Number(SLOT.exec(name)?.[1] ?? Number.NaN)).filter(n => !Number.isNaN(n))

@@ -9,7 +9,7 @@ import type { RemoteNode } from './remote.ts'
 /** Rejects with FORBIDDEN. A client that joined the mesh has every right. */
 export async function requireRole(node: RemoteNode, role: Role, action: string, advice = ''): Promise<void> {
   const caller = await node.caller?.().catch((error: unknown) => {
-    // A node without this route has no access keys either.
+    // A node that is too old to report the caller's role has no roles at all, so everything is allowed.
     if (isCarillonError(error, 'NOT_FOUND')) return undefined
     throw error
   })
@@ -20,7 +20,10 @@ export async function requireRole(node: RemoteNode, role: Role, action: string, 
   )
 }
 
-/** Checks a list of tasks that will be sent in several requests. */
+/**
+ * Rejects if the list contains paused or exported tasks and the caller's role may not import them. Call this before
+ * sending the first batch.
+ */
 export async function requireImportRole(node: RemoteNode, tasks: readonly object[]): Promise<void> {
   if (tasks.some(isExported)) await requireRole(node, IMPORT_ROLE, 'importing paused or exported tasks')
 }

@@ -25,7 +25,10 @@ const DERIVED_STATES = ['queued', 'retrying', 'failed'] as const
 type ShownState = TaskState | (typeof DERIVED_STATES)[number]
 export type ShownFilter = Omit<TasksFilter, 'state'> & { readonly state?: ShownState | undefined }
 
-/** Commands that change tasks accept only stored states, and no derived ones. */
+/**
+ * The `--state` flag of the commands that change or export tasks. It accepts a task's own state, but not the states
+ * that `ls` derives from its runs, such as `retrying`.
+ */
 export const TASK_STATE: OptionSpec = {
   flags: '--state <state>',
   text: 'only tasks in this state',

@@ -8,6 +8,7 @@ import { printable } from '../lib/text.ts'
 
 interface Column {
   readonly title: string
+  /** Aligns the column to the right. */
   readonly right?: boolean
   /** Truncation priority. Columns with higher values are truncated first. Defaults to 0. */
   readonly yields?: number
@@ -65,7 +66,8 @@ function fitWidths(
     if (over <= 0) return widths
     widths[i] = Math.max(Math.min(least, widths[i] as number), (widths[i] as number) - over)
   }
-  // The table is still too wide. Hide the columns that have `yields`, and then shrink the rest below their minimum.
+  // The table is still too wide. Hide the optional columns (`yields` above 0), and then shrink the rest below their
+  // minimum width.
   for (const { i, yields } of order) {
     if (total() <= width) return widths
     if (yields > 0) widths[i] = 0

@@ -3,7 +3,10 @@
 import { idOfKey } from '../model/task/derived-ids.ts'
 import type { defineTask } from '../model/task/options/validate.ts'
 
-/** The defaults for defining a task without a node, and therefore without a profile. */
+/**
+ * Returns the defaults for validating a task in the CLI. The policy is empty, because the real policy defaults come
+ * from the node that receives the task.
+ */
 export function bareDefaults(now: number, id = ''): Parameters<typeof defineTask>[1] {
   return { policy: {}, policyText: '', mintId: () => id, idOfKey, now: () => now }
 }

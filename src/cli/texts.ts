@@ -95,7 +95,7 @@ function pad(value: number, digits = 2): string {
   return String(value).padStart(digits, '0')
 }
 
-/** Limits the command lookups, because each one is a request. */
+/** The maximum number of tasks whose shell command is fetched for a list of runs. Each lookup is a request. */
 const COMMAND_LOOKUPS_MAX = 50
 
 /** Returns a task's shell command, or '' if the task has another handler. */

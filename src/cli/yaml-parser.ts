@@ -48,7 +48,10 @@ export interface YamlDialect {
   readonly isYaml11?: boolean
 }
 
-/** Aliases may expand a file to this many values, plus `VALUES_PER_CHARACTER` for each of its characters. */
+/**
+ * Limits how far YAML aliases can expand a file, to prevent a "billion laughs" attack. The limit is this many values,
+ * plus `EXPANDED_VALUES_PER_CHARACTER` for each character of the file.
+ */
 const VALUES_MIN = 100_000
 const VALUES_PER_CHARACTER = 10
 const DEPTH_MAX = 200
@@ -134,7 +137,10 @@ class DocumentReader {
     return { value: this.#value(document.contents), warnings: this.#warnings }
   }
 
-  /** Text pasted from a web page or a chat causes syntax errors that do not name their cause. */
+  /**
+   * Returns a clearer error if a syntax error appears to come from pasted text: a Markdown code fence, a `//` comment
+   * or an invisible character.
+   */
   #pasteError({ range: [start, , end] }: Document.Parsed, errorEnd: number): Unreadable | undefined {
     const text = this.#file.text.slice(start, Math.max(end, errorEnd))
     const fence = text.search(/^(?:```|~~~)/m)
@@ -214,7 +220,7 @@ class DocumentReader {
     return Object.fromEntries(entries)
   }
 
-  /** JSON keys are strings, so `007` and `1.10` keep their spelling. */
+  /** Reads a map key as a string, exactly as written. A key such as `007` or `1.10` is not converted to a number. */
   #key(given: unknown): string {
     const node = isAlias(given) ? this.#targets.get(given) : given
     if (!isNode(node)) return ''
@@ -252,7 +258,8 @@ class DocumentReader {
       /^[-+]?\d+$/.test(source) || !isDecimal
         ? Number.isSafeInteger(value)
         : isExactNumber(source.replace(/^\+/, ''))
-    // JavaScript prints 0.0000001 as 1e-7, which is not a change of spelling by YAML.
+    // A number is canonical if it prints as it was written. Small decimals count too, although JavaScript prints
+    // 0.0000001 as 1e-7.
     const isCanonical = String(value) === source || /^-?0\.\d*[1-9]$/.test(source)
     if (!Number.isFinite(value))
       this.#warn('number', offset, `${source} would be read as ${value}. Write it in quotes.`)
@@ -286,7 +293,10 @@ class DocumentReader {
       )
   }
 
-  /** `channel: #ops` is null, and `subject: Order #5` is 'Order'. Quotes inside a plain value do not protect a `#`. */
+  /**
+   * Warns if a `#` has probably cut off an unquoted value by starting a comment. For example, `channel: #ops` is null,
+   * and `subject: Order #5` is 'Order'. Quotes in the middle of a value do not protect a `#`.
+   */
   #checkComment({ source = '', range }: Scalar): void {
     const isInQuotes = /(?:^|[ =])["']/.test(source.replace(/"[^"]*"|'[^']*'/g, '_'))
     const pattern = source === '' ? / *(#[^\s#]+)/y : isInQuotes ? / +(#.*["'])/y : / (#\d\S*)/y

@@ -9,8 +9,9 @@ type ForeignDocument =
   | { readonly error: string }
 
 /**
- * Each document of another tool's file, or the document's first error. The last of two equal keys wins, an unquoted `{{ placeholder }}` stays a
- * string, and CloudFormation tags get their long form.
+ * Parses another tool's YAML file leniently, and returns the value or the first error of each document. The last
+ * duplicate key wins, an unquoted `{{ placeholder }}` stays a string, and a CloudFormation tag such as `!Ref x` becomes
+ * `{ Ref: 'x' }`.
  */
 export async function foreignDocuments(text: string, dialect: YamlDialect = {}): Promise<ForeignDocument[]> {
   return (await parse(text, { hasFunctionTags: true, ...dialect })).map(document =>
@@ -19,8 +20,11 @@ export async function foreignDocuments(text: string, dialect: YamlDialect = {}):
 }
 
 /**
- * The value of each non-empty document. Throws at the first error or ambiguous value; `path` names the file in errors. `isUntyped` is true
- * where no schema decides between a string and a number, so that `1.10` is ambiguous.
+ * Parses a Carillon YAML file and returns its non-empty documents. Throws at the first error or ambiguous value, naming
+ * the file `path`.
+ *
+ * `isUntyped` returns true for free-form places such as a payload. An unquoted `1.10` is ambiguous there, because it
+ * could be meant as a string.
  */
 export async function strictYamlDocuments(
   text: string,

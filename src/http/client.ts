@@ -444,7 +444,10 @@ function offsetErrorIndex(error: unknown, from: number): unknown {
   })
 }
 
-/** Real events have a few hundred characters, so a line this long means that the stream is not from Carillon. */
+/**
+ * The maximum length of a line in the event stream. Real events have a few hundred characters, so a longer line means
+ * that the server is not Carillon.
+ */
 const EVENT_LENGTH_MAX = 1024 * 1024
 /** A node sends a keep-alive about every 15 s. A longer silence means that it died without closing the connection. */
 const SILENCE_MS_MAX = 45_000
@@ -512,7 +515,7 @@ function invalidEventError(why: string, cause?: unknown): CarillonError {
 /** Returns the body of a retry request, or no body if the retry changes nothing. */
 function retryBody(change: RetryChange): { readonly body?: string } {
   const { payload, merge, from } = change
-  // Nodes before 0.4.0 accept only the old name.
+  // Send `ignoreStepChanges` under its old name `asItIs`, which is the only name that nodes before 0.4.0 accept.
   const body = JSON.stringify({ payload, merge, from, asItIs: ignoresStepChanges(change) })
   return body === '{}' ? {} : { body }
 }

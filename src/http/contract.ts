@@ -14,7 +14,10 @@ export const IDS_MAX = 1000
 export const ORIGIN_HEADER = 'carillon-origin'
 export const PROGRAM_ORIGIN = 'program'
 
-/** An exported task carries state. Importing it can pause a task, retry a failed run and set the results of steps. */
+/**
+ * The role that may import exported tasks. It is higher than the role for scheduling, because an import can pause a
+ * task, retry a failed run and set the results of workflow steps.
+ */
 export const IMPORT_ROLE: Role = 'operator'
 /** The role that may write past runs into the history. */
 export const HISTORY_ROLE: Role = 'admin'

@@ -23,11 +23,12 @@ export interface EventSource {
 /** Maximum concurrent streams. More streams would increase event latency and the load on the application thread. */
 export const STREAMS_MAX = 1000
 /**
- * The interval between write rounds, plus an increment per client. Lower values reduce latency but cause more writes.
+ * Pending events are flushed to all clients in batches. The interval between flushes is this base value plus an
+ * increment per client. Lower values reduce latency but cause more writes.
  */
 const ROUND_MS = 50
 const ROUND_MS_PER_STREAM = 0.4
-/** How long a round writes before it yields to the event loop. */
+/** How long a flush may write to clients before it yields to the event loop. */
 const SLICE_MS = 1
 /** Maximum characters per write. A client with a larger backlog gets the rest after its socket drains. */
 const WRITE_MAX = 32 * 1024

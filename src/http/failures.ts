@@ -101,7 +101,8 @@ export async function groupFailures(
         continue
       }
       known.count++
-      // Compare the times, because runs with an unknown outcome are scanned after all failed runs.
+      // Keep the message of the latest failure. The first run seen is not always the latest, because the two states are
+      // scanned separately.
       if (at > known.lastAt) known.message = truncatedMessage(run)
       known.firstAt = Math.min(known.firstAt, at)
       known.lastAt = Math.max(known.lastAt, at)

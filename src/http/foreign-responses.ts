@@ -2,10 +2,16 @@
 
 import { CarillonError } from '../errors.ts'
 
-/** The request did not reach the node, so its content can be sent again in smaller requests. */
+/**
+ * The error for an HTTP 413 from a proxy or body parser. The request did not reach the node, so its content can be sent
+ * again in smaller requests.
+ */
 export class RequestTooLarge extends CarillonError {}
 
-/** The response body is never quoted, because it may echo the request and its token. */
+/**
+ * Creates the error for a response that did not come from a Carillon node. The response body is never quoted, because
+ * it may echo the request and its token.
+ */
 export function foreignError(url: string, status: number): CarillonError {
   if (status === 413)
     return new RequestTooLarge(

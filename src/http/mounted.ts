@@ -33,7 +33,10 @@ export function mountApi(
     signIn,
     acceptsTokens: authorize === undefined || token !== undefined,
   })
-  /** The details go only to the application's log, because the caller is not authenticated. */
+  /**
+   * Handles an exception from the application's `authorize` callback. The details go only to the log, because the
+   * caller is not authenticated.
+   */
   const onAuthorizeError = (error: unknown): never => {
     log?.(
       `The authorize callback of node.dashboard() failed: ${error instanceof Error ? error.message : String(error)}`,

@@ -14,12 +14,16 @@ export interface ParsedRequest {
   readonly rawBody?: unknown
 }
 
-/** Throws INVALID only when the route reads the body, which is after the caller has been authorised. */
+/**
+ * Yields the bytes of a body that the application has already parsed. It is a generator so that INVALID is thrown only
+ * when the route reads the body, after the caller has been authorised.
+ */
 export function* parsedBody({ body, rawBody }: ParsedRequest, headers: Headers): Generator<Uint8Array> {
   const raw = [rawBody, body].find(each => typeof each === 'string' || each instanceof Uint8Array)
   if (raw !== undefined) yield typeof raw === 'string' ? Buffer.from(raw) : raw
   else if (body !== undefined) {
-    // Carillon's JavaScript client serialises doubles, which parsing restores exactly.
+    // Skip the check for Carillon's JavaScript client, which is recognised by its generated idempotency key. Its
+    // numbers were already doubles, so parsing cannot have rounded them.
     if (headers.get('idempotency-key')?.startsWith(AUTO_KEY_PREFIX) !== true) rejectUnsafeNumbers(body)
     yield Buffer.from(JSON.stringify(body))
   }

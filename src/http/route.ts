@@ -91,7 +91,10 @@ export interface RouteRequest<Query = unknown, Body = unknown> {
 interface RouteSpec<Query extends Properties, Body, Documented, Result> {
   /** The minimum role for this route. `anyone` means that no token is needed. */
   readonly role: Role | 'anyone'
-  /** A higher role for bodies that have the effect of a more privileged route. `applies` receives the body before validation. */
+  /**
+   * A higher role that some request bodies require. For example, scheduling a task as paused needs the role that may
+   * pause tasks. `applies` receives the body before validation.
+   */
   readonly elevated?: { readonly role: Role; readonly condition: string; applies(body: unknown): boolean }
   readonly summary: string
   /** Details for the OpenAPI document and the HTTP reference, in Markdown. */
@@ -123,6 +126,7 @@ type HttpMethod = 'GET' | 'POST' | 'DELETE'
 /** A normalized route, as used by the server, the OpenAPI generator and the client's types. */
 export interface Route<At extends string = string, Query = unknown, Result = object>
   extends Omit<RouteSpec<Properties, unknown, object, Result>, 'query' | 'handle'> {
+  /** The method and path, such as 'GET /v1/tasks'. */
   readonly at: At
   readonly method: HttpMethod
   /**

@@ -377,7 +377,10 @@ async function checkNoBody(route: Route, context: AppContext): Promise<void> {
     )
 }
 
-/** Only HTTP/1 must declare a body in its headers, so a mounted API also treats Content-Type as a sign of one. */
+/**
+ * Returns true if the request has a body. HTTP/2 needs neither Content-Length nor Transfer-Encoding, so an API that is
+ * mounted in the application's server also checks for Content-Type.
+ */
 function hasBody({ req, env }: AppContext): boolean {
   const length = req.header('content-length')
   if (length !== undefined) return length !== '0'

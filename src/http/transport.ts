@@ -49,7 +49,10 @@ interface FailedRequest {
 
 const TOKEN_PATTERN = /^[\x21-\x7e]+$/
 const REQUEST_ID_PATTERN = /^[\x20-\x7e]{1,255}$/
-/** How long a repeated call reuses its key. This matches the nodes' deduplication window. */
+/**
+ * If the user repeats a write whose outcome is unknown within this time, the write reuses its idempotency key. Nodes
+ * deduplicate requests for the same time.
+ */
 const KEY_REUSE_MS = 60_000
 /** The exponential backoff that applies after every node has been tried. */
 const RETRY_BACKOFF = { firstMs: 100, maxMs: 2000 }

@@ -20,12 +20,16 @@ import type { CalendarLine } from '../commands/schedule.ts'
 import { type CommandContext, unreadableFileError } from '../context.ts'
 
 /**
- * A task in the format of `carillon export`, plus the metadata that lets a restore plan without decoding the record.
+ * A backup line that holds one task in the format of `carillon export`. The other fields let `carillon restore` list
+ * what would run without decoding the task's binary record.
  */
 export interface TaskLine {
   readonly task: ExportedTask & { readonly id: string }
   readonly state: TaskState
-  /** The task restarts a failed child, which must be restored first. */
+  /**
+   * True for an internal task that restarts a workflow's failed child task. The child must be restored before this
+   * task.
+   */
   readonly isRestart?: true | undefined
   /** The scheduled time of a one-shot task. */
   readonly instant?: number | undefined
@@ -58,13 +62,22 @@ export interface BackupSummary {
   readonly tasks: number
   readonly calendars: number
   readonly runs: number
-  /** Tasks that wait for a child task which the backup lacks. Only earlier versions list any, and they require the field. */
+  /**
+   * The IDs of tasks that wait for a child task that is missing from the backup. This version always writes an empty
+   * list, because earlier versions require the field.
+   */
   readonly torn: readonly string[]
-  /** Handlers whose follow-up chains may be missing or doubled. Only earlier versions list any. */
+  /**
+   * The handlers whose follow-up tasks (created by `run.schedule()`) may be missing or duplicated in the backup. This
+   * version always writes an empty list.
+   */
   readonly chains?: readonly string[]
   /** False if a node's version did not support snapshots. Missing from backups of earlier versions. */
   readonly isConsistent?: boolean
-  /** Handlers of follow-ups that were sent but not acknowledged, and so may be in the backup although they have run. */
+  /**
+   * The handlers of follow-up tasks (created by `run.schedule()`) that were in transit to another node during the
+   * backup. The backup contains these tasks, but they may already have run.
+   */
   readonly inDoubt?: readonly string[]
   /** True if the reachable nodes may have been missing acknowledged writes. */
   readonly isUnsure?: boolean

@@ -52,7 +52,8 @@ async function writeWithRetries(
       const before = await node.status()
       cut = await openSnapshot(node)
       if (canRetry && !mayBeMissingWrites(before) && inDoubtOf(cut).length > 0) continue
-      // Lines on stdout can't be taken back.
+      // A backup to stdout cannot be retried from here on, because the lines of the failed attempt would remain in the
+      // output.
       if (path === '-') canRetry = false
       return await writeBackup(context, path, add => addAll(context, node, add, before, cut))
     } catch (error) {
@@ -169,7 +170,8 @@ async function addHistory(node: RemoteNode, add: Add, cut: BackupCut | undefined
   for await (const page of paginate(after => node.copyHistory(after))) {
     const { starts, counts, successes = [] } = page
     const runs = page.runs.filter(isBeforeCut)
-    // Keep all ranges of an hour on one line, so that a mesh with fewer ranges can sum their counts.
+    // Run counts are stored per hour and hash range. Put all counts of an hour on one line, so that a restore into a
+    // mesh with fewer ranges can add them up.
     for (const hour of Map.groupBy(counts, ([hour]) => hour).values()) await addPart({ counts: hour })
     for (let from = 0; from < successes.length; from += SUCCESSES_PER_LINE)
       await addPart({ successes: successes.slice(from, from + SUCCESSES_PER_LINE) })

@@ -49,7 +49,10 @@ export async function restoreHistory(
   return omitted
 }
 
-/** The counts of one hour and handler stay together: a node sums them within a request, but takes the maximum across requests. */
+/**
+ * Splits a page of history into the smallest parts that can be sent separately. The run counts of one hour and handler
+ * stay together, because a node adds up the counts within a request but takes the maximum across requests.
+ */
 function unitsOf({ runs, counts, successes = [] }: CopiedRuns): Unit[] {
   const byHandler = counts.flatMap(([hour, range, all]) =>
     Object.entries(all).map(([name, states]) => [hour, range, { [name]: states }] as const),

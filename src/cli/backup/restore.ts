@@ -53,7 +53,10 @@ const START_REASONS: Readonly<Record<TaskLine['starts'][number]['why'], string>>
 const SHOWN_MAX = 20
 const BATCH_TASKS_MAX = 500
 const BATCH_LENGTH_MAX = 2_000_000
-/** The duration of each freeze. The mesh stays frozen for up to this long if the restore fails or is killed. */
+/**
+ * A restore freezes the mesh (no runs start) for this long, and renews the freeze while it works. If the restore fails
+ * or is killed, the mesh stays frozen for at most this long.
+ */
 const FREEZE_MS = 120_000
 const FREEZE_RENEWAL_MS = 20_000
 const SUBSCRIBE_TIMEOUT_MS = 10_000
@@ -239,7 +242,10 @@ async function restoreTasks(
     length += JSON.stringify(task).length
     if (chunk.push({ id, task }) === BATCH_TASKS_MAX || length >= BATCH_LENGTH_MAX) await send()
   }
-  /** These tasks act on other tasks as soon as they exist, even in a frozen mesh. */
+  /**
+   * The tasks to restore last: those that restart a child task or have `when` dependencies. They act on other tasks as
+   * soon as they exist, even in a frozen mesh.
+   */
   const dependents: Array<TaskLine['task']> = []
   try {
     for await (const line of lines()) {
@@ -278,7 +284,8 @@ async function restoreInbox(
     await node.restoreInbox(id, inbox)
   } catch (error) {
     if (!isCarillonError(error, 'NOT_FOUND') && !isCarillonError(error, 'CONFLICT')) throw error
-    // A notice can outlive its task. If the task exists, the node does not know the call.
+    // If the task no longer exists, its messages are obsolete and the error is harmless. If the task exists, the error
+    // means that a node is too old to restore messages.
     if ((await node.task(id)) !== null)
       context.warn(
         `carillon: The dependency state (\`when\`) of task ${id} was not restored, because a node runs an older version of Carillon. Upgrade all nodes and repeat the restore.`,
@@ -286,7 +293,10 @@ async function restoreInbox(
   }
 }
 
-/** A task with `when` misses completions until the awaited tasks know of it, so the mesh stays frozen until then. */
+/**
+ * Waits until a task has subscribed to its `when` dependencies. The mesh must stay frozen until then, or the task could
+ * miss the completion of a dependency.
+ */
 async function untilSubscribed(context: CommandContext, node: RemoteNode, id: string): Promise<void> {
   const until = context.now + SUBSCRIBE_TIMEOUT_MS
   while ((await node.task(id))?.isUntold === true) {

@@ -41,7 +41,8 @@ export async function* linesOfSnapshot(node: RemoteNode, cut: BackupCut): AsyncG
       }
     }
   }
-  // A repeated attempt can put a follow-up into an outbox although its target already has it.
+  // Add the follow-up tasks that were still waiting to be sent to their owner node. Skip those that the owner already
+  // has, which happens when a retried attempt creates the same follow-up again.
   for (const [id, task] of undelivered) if (!delivered.has(id)) yield* linesOfTask(node, task)
   for (const { to, notice } of notices) yield { inbox: { notices: [notice] }, of: to }
   const byTask = Map.groupBy(completions, ({ to }) => to)
@@ -54,7 +55,10 @@ export async function* linesOfListing(node: RemoteNode): AsyncGenerator<BackupLi
     if (!isNotice(view)) yield* linesOfTask(node, { view })
 }
 
-/** Like the engine, keeps only the latest completion of each awaited task. */
+/**
+ * Returns the backup line that records which of a task's `when` dependencies have completed. Like the engine, it
+ * retains only the latest completion of each dependency.
+ */
 function completionLines({ view, lifeMin = 0 }: BackupTask, all: BackupPage['completions']): BackupLine[] {
   const { id, createdAt, lastAt, schedule } = view
   const newestFirst = all.filter(({ life }) => life >= lifeMin).sort((a, b) => b.at - a.at)
@@ -69,7 +73,8 @@ async function* linesOfTask(
   { view, isRestart }: BackupTask,
 ): AsyncGenerator<BackupLine> {
   const { id, record } = view
-  // Without a record, `paused` makes the line count as exported, so the task keeps its id.
+  // An import preserves a generated ID only if the line looks exported, which means that it has a `record` or a
+  // `paused` field. Add `paused` if there is no record.
   const fields = { id, ...(record === undefined && { paused: view.state === 'paused' }) }
   for await (const line of exportWithChunks(pieces, view))
     yield line.id === id ? { ...lineOf(view, { ...line, ...fields }), isRestart } : { piece: line, of: id }

@@ -83,8 +83,10 @@ async function takeOldest<T>(open: Map<string, Promise<Settled<T>>>): Promise<Se
 
 interface Change {
   readonly verb: string
+  /** The past tense of the verb, such as 'paused'. */
   readonly did: string
   readonly call: (node: RemoteNode, id: string) => Promise<unknown>
+  /** Changes a task that the user named by ID, and describes the result. */
   readonly one: (node: RemoteNode, id: string) => Promise<ActionResult>
 }
 

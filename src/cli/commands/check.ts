@@ -55,7 +55,8 @@ function startHost(path: string, isGuarded: boolean, isApp: boolean): ChildProce
   const permission = process.allowedNodeEnvironmentFlags.has('--permission')
     ? '--permission'
     : '--experimental-permission'
-  // The inspector provides the source of wrapped handlers.
+  // Allow the child process to use Node's inspector, which the check needs to read the source of a handler that is
+  // wrapped in another function.
   const inspector = ['--allow-inspector'].filter(flag => process.allowedNodeEnvironmentFlags.has(flag))
   return fork(
     new URL(`../check-host${extname(import.meta.url)}`, import.meta.url),

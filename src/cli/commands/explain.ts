@@ -64,7 +64,10 @@ export async function explain(context: CommandContext, [word = '']: readonly str
   return EXIT.done
 }
 
-/** Splits `TASK@TIME`. A numeric time has the form of a run ID, so the argument goes to the node unchanged. */
+/**
+ * Splits `TASK@TIME` into a task ID and a timestamp. An argument such as `report@1767225600000` is a run ID, so it is
+ * not split.
+ */
 function parseTarget(word: string, { now, zone }: CommandContext): { id: string; at?: number } {
   const split = word.lastIndexOf('@')
   const text = word.slice(split + 1)

@@ -48,7 +48,10 @@ export async function exportTasks(context: CommandContext): Promise<number> {
   return EXIT.done
 }
 
-/** Yields a task's result chunks and then the task, so that the chunks already exist when the task is imported. */
+/**
+ * Yields the export lines of a task. Large step results are stored separately as chunks, which come first so that they
+ * already exist when the task is imported.
+ */
 export async function* exportWithChunks(
   node: Pick<RemoteNode, 'task'>,
   task: TaskView,

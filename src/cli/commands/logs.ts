@@ -15,7 +15,7 @@ import { wallText } from '../texts.ts'
 import { toTaskId } from './show.ts'
 
 const FOLLOW_POLL_MS = 500
-/** Matches the number of runs for which a node returns log lines. */
+/** The number of recent runs whose command output is printed. A node returns log lines for the same number of runs. */
 const RUNS_MAX = 10
 
 interface Line {

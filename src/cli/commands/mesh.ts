@@ -78,8 +78,8 @@ export async function drain(context: CommandContext): Promise<number> {
 }
 
 /**
- * A node keeps responding for a while after it has left the mesh, so a lost connection may mean a crash and is an
- * error.
+ * Fetches the progress of a drain. A lost connection is an error and not a sign of success, because a node keeps
+ * responding for a while after it has left the mesh.
  */
 async function pollDrain(node: RemoteNode, lastStatus: string | undefined): Promise<DrainView> {
   try {
@@ -178,7 +178,10 @@ async function showNodes(context: CommandContext, view: RingView): Promise<void>
     )
 }
 
-/** The largest ratio between the ranges that a node owns and its share by weight. */
+/**
+ * Describes how evenly the hash ranges are spread, by comparing the busiest node's ranges with its fair share by
+ * weight.
+ */
 function balanceOf({ nodes, ranges }: RingView): string {
   const live = nodes.filter(({ stores }) => stores.some(({ state }) => state === 'live'))
   const weights = live.reduce((sum, { weight }) => sum + weight, 0)

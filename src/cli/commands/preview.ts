@@ -132,6 +132,7 @@ interface PreviewRequest {
 interface Preview {
   readonly instants: readonly number[]
   readonly zone: string
+  /** The schedule as text, such as 'every 5m'. */
   readonly what: string
   /** An explanation to print above the occurrences. */
   readonly note?: string | undefined
@@ -202,7 +203,8 @@ async function previewTask(
   const recurrence = recurrenceWithExceptions(schedule, id, calendars)
   const left = schedule.max === undefined ? Number.POSITIVE_INFINITY : schedule.max - task.occurrences
   const instants: number[] = []
-  // With `max`, the remaining occurrences must be counted from the task's next occurrence, even if `--from` is later.
+  // A task with `max` has a limited number of runs left. Count them from the task's next occurrence, even if `--from`
+  // is later.
   const isCounted = left !== Number.POSITIVE_INFINITY
   let at: number | undefined = !flags.has('--from') || isCounted ? nextAt : recurrence.next(from)
   for (let n = 0; at !== undefined && n < left && instants.length < count; n++) {

@@ -145,7 +145,8 @@ function historyLines(
     run.latenessMs === undefined ? '' : formatDuration(run.latenessMs),
     run.startedAt === null || run.endedAt === null ? '' : formatDuration(run.endedAt - run.startedAt),
     run.worker ?? '',
-    // A backfill's task ID does not show the occurrence in readable form.
+    // For a backfill run, also show the past occurrence that it makes up for. Its task ID does not show that time in
+    // readable form.
     run.backfillOf === undefined
       ? outcomeText(run)
       : `for ${wallText(run.scheduledAt, context.zone)} ${outcomeText(run)}`.trim(),

@@ -138,7 +138,10 @@ function hasEnd(flags: Flags): boolean {
   return !flags.has('--max') && (flags.has('--end') || /UNTIL|COUNT/i.test(flags.text('--rrule') ?? ''))
 }
 
-/** Partial because a `--command` task has no handler name. */
+/**
+ * The task options that are built from command-line flags. The type is partial because a `--command` task has no
+ * handler name.
+ */
 type FlagTask = Partial<TaskOptions>
 
 /**
@@ -225,7 +228,7 @@ export function isLocalRule(flags: Flags, rule: string | undefined): boolean {
   return rule !== undefined && !/DTSTART/i.test(rule) && flags.read('--start', dependsOnZone) === true
 }
 
-/** `more` holds the options from the other `--retry-*` flags. */
+/** Builds the `retry` option from `--retry`. `more` holds the values of the other `--retry-*` flags. */
 function retryOf(flags: Flags, more: RetryOptions | undefined): TaskOptions['retry'] {
   if (flags.text('--retry') === 'off') {
     if (more !== undefined) throw usageError('--retry off cannot be combined with other --retry flags.')

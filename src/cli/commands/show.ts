@@ -217,7 +217,9 @@ export function runLines(context: CommandContext, list: readonly RunView[]): str
   )
 }
 
-/** The task id of a run id; a task id is returned unchanged. */
+/**
+ * Extracts the task ID from a run ID, such as `report` from `report@1767225600000`. A task ID is returned unchanged.
+ */
 export function toTaskId(id: string): string {
   return id.replace(/(?:~\d+)?@\d+$/, '')
 }

@@ -39,7 +39,10 @@ function stepWaitText({ now, zone }: CommandContext, step: StepView): string {
   return `waiting for message ${messageOf(step)}${until === null ? '' : ` until ${wallText(until, zone)}`}`
 }
 
-/** Provides the NEXT column for a task that has a suspended run and no next occurrence. */
+/**
+ * Returns what a task's suspended workflow run is waiting for: a time or a short description. `carillon ls` shows it in
+ * the NEXT column.
+ */
 export function nextWait({
   open,
 }: TaskView): { readonly at: number } | { readonly text: string } | undefined {

@@ -147,7 +147,10 @@ export interface ImportPlan {
   readonly held: readonly { readonly id: string; readonly command: string }[]
 }
 
-/** `existing` holds the tasks with the import's tag, and `refused` holds the text of each invalid line. */
+/**
+ * Decides which crontab lines add or change a task, and which tasks no longer have a line. `existing` holds the tasks
+ * of earlier imports of this file, and `refused` holds the text of each invalid line.
+ */
 export function planImport(
   wanted: readonly TaskEntry[],
   existing: readonly TaskView[],
@@ -317,7 +320,7 @@ function matchTasksToLines(
       if (same === undefined) byKey.set(key, [task])
       else same.push(task)
     }
-    // Reversed, as `pop` takes from the end.
+    // Reverse each list, so that `pop()` returns the tasks in their original order.
     for (const list of byKey.values()) list.reverse()
     for (const [i, line] of lines.entries()) {
       const key = found[i] === undefined ? ofLine(line) : undefined
@@ -348,7 +351,7 @@ const ROUNDS: readonly MatchingRound[] = [
     ofLine: ({ user, command, stdin }) => (user === '' ? undefined : textOf(`${user} ${command}`, stdin)),
     ofTask: textOfTask,
   },
-  // The task's command was changed manually.
+  // Fall back to matching by ID, which finds a task whose command was edited after the import.
   { ofLine: ({ id }) => id, ofTask: ({ id }) => id },
   { ofLine: ({ idWithUser }) => idWithUser, ofTask: ({ id }) => id.replace(/-\d+$/, '') },
 ]
@@ -383,7 +386,7 @@ function splitFirstWord(command: string): { first: string; rest: string } {
   return { first: taken[0] ?? '', rest }
 }
 
-/** More than a year, so that every DST transition is covered. */
+/** How far ahead the old and the new schedule are compared. More than a year covers every DST transition. */
 const LOOKAHEAD_MS = 400 * DAY_MS
 const STEPS_MAX = 1000
 
@@ -416,8 +419,8 @@ export function firstShiftedOccurrence(
     }
     return undefined
   }
-  // Frequent schedules exhaust `STEPS_MAX` early. Beyond that point they can differ only around DST transitions, which
-  // are checked below.
+  // Compare the schedules one occurrence at a time. For a frequent schedule, this stops early at
+  // `COMPARED_OCCURRENCES_MAX`. Later differences can then occur only around DST transitions, which are checked below.
   const moved = walk(now, now + LOOKAHEAD_MS)
   if (moved !== undefined) return moved
   const changes = [before, after].flatMap(each => (each.kind === 'cron' ? clockChanges(each.tz, now) : []))

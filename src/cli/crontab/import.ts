@@ -32,10 +32,14 @@ type ImportTarget = Pick<RemoteNode, 'tasks' | 'scheduleTasks' | 'cancel'>
 
 interface ComparedPlan extends ImportPlan {
   readonly existing: readonly TaskView[]
+  /** Set if the crontab looks truncated or has lost most of its lines. */
   readonly doubt?: SuspectedDamage
 }
 
-/** `target` is undefined for a dry run without a node. */
+/**
+ * Fetches the tasks of earlier imports and compares them with the crontab. `target` is undefined for a dry run without
+ * a node.
+ */
 export async function planCrontabImport(
   target: ImportTarget | undefined,
   crontab: LoadedCrontab,

@@ -35,8 +35,8 @@ export interface LoadedCrontab extends CrontabTasks {
   /** The worker label that restricts the tasks to one machine. */
   readonly label: string | undefined
   /**
-   * The command allowlist. It covers the valid lines and the possible commands of rejected lines, whose tasks are
-   * retained.
+   * The shell commands that the node must allow for this crontab. The list includes the likely commands of invalid
+   * lines, because the tasks from an earlier import of those lines keep running.
    */
   readonly commands: readonly string[]
 }
@@ -152,13 +152,17 @@ function userWarnings({ entries }: Crontab): Crontab['warnings'] {
   return [{ line: first.line, text: '', reason }]
 }
 
-/** Covers five schedule fields, a surplus field and a user name before the command. */
+/**
+ * How many word positions of an invalid line are tried as the start of its command. This covers five schedule fields, a
+ * surplus field and a user name.
+ */
 const SUFFIXES_MAX = 8
 
 /**
- * Returns the suffixes of a rejected line, one of which is its command. The line's existing task is retained and may
- * become due before tasks are compared with the file, so its command must be allowed. A line that ends with `*` yields
- * nothing, because the allowlist would read it as a wildcard.
+ * Guesses the command of an invalid crontab line, by returning the rest of the line after each of its first words. The
+ * guesses go on the command allowlist, so that the line's task from an earlier import can still run.
+ *
+ * Returns nothing for a line that ends with `*`, which the allowlist would read as a wildcard.
  */
 function possibleCommands(text: string): string[] {
   const [head = ''] = text.split(/(?<!\\)%/)

@@ -23,8 +23,8 @@ const GRACE_MS = 10_000
 const SHUTDOWN_MARGIN_S = 20
 
 /**
- * MemoryDenyWriteExecute is omitted because it breaks V8's JIT compiler. AF_NETLINK is needed to list the machine's
- * addresses.
+ * The systemd sandboxing settings of the unit. MemoryDenyWriteExecute is omitted because it breaks V8's JIT compiler.
+ * AF_NETLINK is needed to list the machine's addresses.
  */
 const HARDENING = `UMask=0077
 NoNewPrivileges=yes

@@ -16,7 +16,9 @@ const THREADS_MIN = 4
 const FREE_BYTES_MIN = 128 * 2 ** 20
 const FREE_SHARE_LOW = 0.05
 const FSYNC_SAMPLES = 10
-/** Slow fsyncs matter because each individually awaited `schedule()` call waits for one. */
+/**
+ * The fsync latency at which `carillon doctor` warns. Each individually awaited `schedule()` call waits for one fsync.
+ */
 const SYNC_MS_SLOW = 50
 /** Network file systems by their statfs(2) type. Their locks and fsync are less reliable than those of a local disk. */
 const NETWORK_TYPES: Readonly<Record<number, string>> = {

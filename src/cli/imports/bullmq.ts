@@ -156,7 +156,7 @@ async function waitingJobs(redis: RedisReader, base: string): Promise<Job[]> {
       return { id, hash, at: at ?? Number(hash.timestamp) }
     }),
   )
-  // The lists also contain markers, which have no job hash.
+  // Drop the entries without job data. BullMQ also puts internal markers in these lists, which are not jobs.
   return jobs.filter(({ hash }) => Object.keys(hash).length > 0).sort((a, b) => a.at - b.at)
 }
 
@@ -168,8 +168,8 @@ function fieldsOfKey(key: string): Hash {
 }
 
 /**
- * `next` is the job queued for the scheduler's next occurrence. Repeatable jobs store their data and options only
- * there.
+ * Converts a BullMQ job scheduler to a recurring task. `next` is the job queued for the scheduler's next occurrence.
+ * Older repeatable jobs store their data and options only in that job.
  */
 function schedulerOf(
   hash: Hash,

@@ -26,7 +26,8 @@ export function resolveTemplate(template: unknown): unknown {
       if (/^(?:true|false)$/.test(choice)) return choice === 'true'
       if (/^\d+$/.test(choice)) return /^0./.test(choice) ? choice : exactNumber(choice)
       const path = choice === 'sls:stage' ? 'provider.stage' : /^self:(.+)/.exec(choice)?.[1]
-      // The fallback of a value from another file or from AWS is no evidence of the deployed value.
+      // Leave a value from another file or from AWS unresolved. Using the expression's fallback could give a different
+      // value than the deployed one.
       if (/^(?:file\(|ssm|s3:|cf[:(.]|param:)/.test(choice)) return undefined
       const value = path === undefined ? undefined : at(...path.split('.'))
       if (value !== undefined) return resolveValue(value, depth + 1)

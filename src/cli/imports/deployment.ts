@@ -99,8 +99,9 @@ export function calledModules(stacks: readonly Stack[]): Set<string> {
 }
 
 /**
- * Whether the files show that a resource is deployed. `objects` leads from the root of a stack to the resource, because an enclosing function or module
- * can be conditional too. Each doubt is reported in `report`.
+ * Returns true if the files show for certain that a resource is deployed. Otherwise, adds a warning with the reason to
+ * `report`. `objects` holds the resource and all objects that enclose it, outermost first, because an enclosing
+ * function or module can be conditional too.
  */
 export function isDeployed(objects: readonly unknown[], report: Fields): boolean {
   const [root] = objects

@@ -7,7 +7,7 @@ import { type ImportCollector, NotImportable } from './reading.ts'
 import { withIndentedContinuations } from './yaml-continuations.ts'
 
 export interface DocumentFormat extends YamlDialect {
-  /** Whether a doubtful value at `path` can affect a task. */
+  /** Returns true if the value at `path` can affect a task. YAML warnings about other values are not shown. */
   readonly isRelevant: (path: YamlWarning['path'], document: unknown) => boolean
 }
 
@@ -22,7 +22,7 @@ export async function documentsOf(
     if (/^\s*(?:\{\s*"|\[\s*\{)/.test(text)) return jsonValues(text)
   } catch (error) {
     if (!(error instanceof NotImportable)) throw error
-    // YAML in flow style starts like JSON.
+    // Try YAML before reporting the error, because a YAML document can also start with `{` or `[`.
     jsonError = error.message
   }
   let documents = await foreignDocuments(text, dialect)
@@ -40,7 +40,8 @@ export async function documentsOf(
       return []
     }
     for (const { kind, line, message, path } of document.warnings) {
-      // Placeholders are reported with their fields. A problem at the top level can hide a whole resource.
+      // Skip warnings about template placeholders, which `Fields` reports when it reads them, and about values that
+      // affect no task. Other top-level warnings are always shown, because they can hide a whole resource.
       if (kind === 'placeholder' || (path.length > 0 && !isRelevant(path, document.value))) continue
       const hint = path.length === 0 ? ' (is a --- missing?)' : ''
       reading.omissions.add(

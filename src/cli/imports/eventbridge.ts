@@ -54,7 +54,10 @@ const STRUCTURAL_KEYS = [
   'locals',
   'custom',
 ]
-/** Paths whose value can hold whole schedules. */
+/**
+ * Matches the template paths that can contain schedule definitions, such as `functions.NAME.events`. An unresolved
+ * variable at such a path may hide schedules.
+ */
 const CONTAINER =
   /^(?:functions(?:\.[^.]+(?:\.events)?)?|resources|Resources(?:\..+\.Events(?:\.[^.]+)?)?|module\.[^.]+\.(?:schedules|rules))$/
 const UNIT_MS = new Map([
@@ -263,7 +266,10 @@ function draftOf(found: FoundSchedule, given: unknown, isInModule: boolean): Dra
   }
 }
 
-/** Whether the schedule and its target are deployed and enabled. Every check runs, so that every doubt is reported. */
+/**
+ * Returns true if the schedule and its target are deployed and enabled. The checks do not short-circuit, so that the
+ * user sees every reason why a task is paused.
+ */
 function isActive(found: FoundSchedule, given: unknown, fields: Fields, target: Fields): boolean {
   const hasNoTarget =
     given === undefined

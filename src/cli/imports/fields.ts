@@ -1,8 +1,10 @@
 /**
- * Enforces the rule of all importers: every field of the source is either carried over with the same meaning or reported.
+ * Enforces the rule of all importers: every field of the source is either imported with the same meaning or reported to
+ * the user in a warning, called a remark.
  *
- * An importer wraps each whole source record in `Fields`. A field that the importer never reads produces a remark, and so does a value of the wrong
- * type. Leaving a field out of the report takes an explicit `ignore` or `ignoreDefaults`.
+ * An importer wraps each source record in `Fields`, which tracks the fields that were read. An unread field produces a
+ * remark, and so does a value of the wrong type. Only an explicit `ignore` or `ignoreDefaults` leaves a field out of
+ * the report.
  */
 
 import { isObject } from '../../lib/json.ts'
@@ -46,7 +48,10 @@ export class Fields {
     return this.#entries.has(this.#keyOf(name))
   }
 
-  /** Consumes the field whole. The caller is responsible for everything inside the value. */
+  /**
+   * Returns the field's raw value and marks it as read. Its nested fields are not tracked, so the caller must report
+   * any that it does not import.
+   */
   value(name: string): unknown {
     this.ignore(name)
     return this.#peek(name)
@@ -72,7 +77,7 @@ export class Fields {
     return this.#checkPlaceholders(name, value)
   }
 
-  /** A list of values that `string` accepts. */
+  /** Reads a list of strings. Throws NotImportable if an item is a list or an object. */
   strings(name: string): string[] {
     const value = this.value(name) ?? []
     if (!Array.isArray(value)) this.remark(name, 'is not a list: it is read as a single item')
@@ -87,7 +92,7 @@ export class Fields {
     return found
   }
 
-  /** An integer of at least `least`. */
+  /** Reads an integer whose minimum is `least`. Any other value produces a warning and returns undefined. */
   number(name: string, least = 0): number | undefined {
     const text = this.text(name)
     if (text === undefined || text === '') return undefined
@@ -117,7 +122,8 @@ export class Fields {
       )
     if (/^\d+(?:\.\d+)?$/.test(text)) {
       const at = Math.round(Number(text) * (unit === 'seconds' ? 1000 : 1))
-      // A date in the wrong unit, or written as 20300131, lands before 1974 or after 5000. The first second of 1970 means "long ago".
+      // Reject implausible timestamps. A number in the wrong unit, or a date written as 20300131, falls before 1974 or
+      // after 5000. The first second of 1970 is allowed, because sources use it to mean "long ago".
       if ((at > 1000 && at < 1e11) || at >= 1e14) throw wrong(`is not a plausible date in epoch ${unit}`)
       return at
     }
@@ -149,7 +155,10 @@ export class Fields {
     return empty
   }
 
-  /** Only for fields that have no effect on whether, when and how a task runs. */
+  /**
+   * Marks fields as read, so that they produce no "not imported" warning. Use this only for fields that do not affect
+   * whether, when or how a task runs.
+   */
   ignore(...names: readonly string[]): void {
     for (const key of names.map(name => this.#keyOf(name))) if (!this.#read.has(key)) this.#read.set(key, [])
   }
@@ -166,13 +175,16 @@ export class Fields {
       this.#remarks.push({ field, reason })
   }
 
-  /** Reports each of the fields, unless it is empty or false. */
+  /** Warns that these fields are not imported, with the given reason. Empty and false fields produce no warning. */
   drop(reason: string, ...names: readonly string[]): void {
     for (const name of names)
       if (!isEmpty(this.value(name)) && this.value(name) !== false) this.remark(name, reason)
   }
 
-  /** The explicit remarks and a remark for each unread field, including the fields of nested objects. */
+  /**
+   * Returns all warnings for the user: those added explicitly, and one for each field that was never read, including in
+   * nested objects.
+   */
   remarks(): Remark[] {
     const unread = [...this.#entries].filter(([key, { value }]) => !this.#read.has(key) && !isEmpty(value))
     return [

@@ -1,4 +1,7 @@
-/** Detects jobs that different code processes at the source, but that would share a handler after the import. */
+/**
+ * Detects handler name collisions in an import. For example, two queues may each have jobs named `send` that different
+ * code processes.
+ */
 
 import type { TaskView } from '../../model/task/views.ts'
 import { type Draft, type Remark, safeName } from './reading.ts'
@@ -23,7 +26,10 @@ export class HandlerNames {
       for (const tag of policy.tags ?? []) if (tag.startsWith(QUEUE_TAG)) add(this.#queues, name, tag)
   }
 
-  /** `known` is the task of an earlier import. It keeps its handler, whichever queues have jobs now. */
+  /**
+   * Chooses the handler name of an imported task. The name gets the queue as a prefix if several queues use it. `known`
+   * is the same task from an earlier import, which keeps its handler name.
+   */
   of({ options, queue }: Draft, known: TaskView | undefined): { name: string; remarks: Remark[] } {
     const { name } = options
     const remarks = (reason: string): Remark[] => [{ field: 'handler', reason }]

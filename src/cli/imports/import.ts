@@ -145,7 +145,10 @@ async function report(
   await context.print(`${isChanged ? '' : 'Nothing was changed: '}${summary(tasks, notTaken.length)}`)
 }
 
-/** Fields with the same reason share a line, and so do the jobs of one handler. */
+/**
+ * Formats the warnings about fields that were not imported exactly. Fields with the same reason share a line, and
+ * queued jobs are grouped by handler.
+ */
 function remarkLines(tasks: readonly PlannedTask[]): string[] {
   const groups = Map.groupBy(tasks, ({ isJob, options }) => (isJob ? `jobs of ${options.name}` : options.id))
   return [...groups].flatMap(([title, group]) => {

@@ -19,7 +19,8 @@ type Manifest = Record<string, unknown>
 
 const OVERLAPS = new Map<string, Overlap>([
   ['Allow', 'allow'],
-  // The controller starts the job that was due as soon as the running job has finished.
+  // With `Forbid`, Kubernetes delays a due job until the running job has finished. That matches `queue-one`, not
+  // `skip`.
   ['Forbid', 'queue-one'],
   ['Replace', 'cancel-old'],
 ])
@@ -31,7 +32,10 @@ const FORMAT: DocumentFormat = {
     ) && !path.some(name => name === 'labels' || name === 'annotations'),
 }
 const SYNTAX = { isCaseSensitive: true, placeholder: /\{\{[^{}]*\}\}|<no value>|%!\w\(|<path:[^<>]*>/ }
-/** Other annotations can change how a pod runs, for example by injecting secrets or a cloud role. */
+/**
+ * Matches the annotations that are safe to ignore. All others produce a warning, because they can change how a pod
+ * runs, for example by injecting secrets.
+ */
 const BOOKKEEPING =
   /^(?:kubectl\.kubernetes\.io\/|meta\.helm\.sh\/|checksum\/|argocd\.argoproj\.io\/tracking-id$|(?:kubernetes\.io\/)?description$)/
 
@@ -201,7 +205,7 @@ function draftOf(
 }
 
 function checkMetadata(metadata: Fields): void {
-  // Reading the names reports their placeholders.
+  // Read the names only for the side effect: `text()` warns if a value contains an unfilled template placeholder.
   for (const name of ['name', 'generateName', 'namespace']) metadata.text(name)
   metadata.ignore('labels', 'uid', 'resourceVersion', 'generation', 'creationTimestamp', 'selfLink')
   metadata.ignore('managedFields', 'ownerReferences', 'finalizers')

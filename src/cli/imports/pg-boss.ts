@@ -107,7 +107,8 @@ function jobOf(row: Row): Draft {
   fields.ignore('id', 'state', 'blocked')
   fields.ignoreDefaults({ blocking: false, pendingDependencies: 0, upsertByKey: false, onComplete: false })
   const at = fields.instant('startAfter')
-  // A retention shorter than the default acts as a deadline. One day of slack allows for retries, which move the start.
+  // pg-boss discards a job that is still waiting at `keepUntil`. Warn if that time is earlier than the default, because
+  // the user probably meant it as a deadline. One day of slack allows for retries, which move the start.
   if (Date.parse(fields.text('keepUntil') ?? '') - (at ?? 0) < (RETENTION_DAYS - 1) * DAY_MS)
     fields.remark('keepUntil', 'not imported: the task does not expire if it is still waiting at that time')
   // pg-boss increments `retryCount` only when the retry starts.

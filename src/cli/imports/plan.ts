@@ -60,7 +60,10 @@ interface PlanOptions {
   readonly isPaused: boolean
 }
 
-/** Drafts that cannot become tasks are recorded as rejected in `reading`. */
+/**
+ * Validates the schedules and jobs that an importer has read, and compares each with the node's existing task. Those
+ * that cannot become tasks are recorded as rejected in `reading`.
+ */
 export function planTasks(reading: ImportCollector, options: PlanOptions): PlannedTask[] {
   const origins = new Map<string, string>()
   const handlers = new HandlerNames(reading.drafts, options.existing.values())

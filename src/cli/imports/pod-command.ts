@@ -6,7 +6,10 @@ import { NotImportable, quoted } from './reading.ts'
 /** Looks up the data of a ConfigMap among the imported files. */
 export type ConfigMaps = (name: string | undefined) => Record<string, unknown> | undefined
 
-/** For fields that can never contain a script, such as an image or a schedule. */
+/**
+ * Matches an unfilled template placeholder, such as `${TAG}` or `<IMAGE>`. It would also match shell variables, so use
+ * it only on fields that cannot contain a script.
+ */
 export const PLACEHOLDER = /\$\{|\{\{|\$[A-Z_]{2}|<[A-Z_]+>/
 
 /**

@@ -22,7 +22,10 @@ export interface Draft {
   readonly isPaused?: boolean
   /** Identifies the code that processes the job at the source, such as the ARN of a function. */
   readonly consumer?: string | undefined
-  /** The job's queue, if the queue selects the worker and is not the handler's name. */
+  /**
+   * The job's queue. Set only for sources such as BullMQ, where jobs with the same name can go to different workers
+   * depending on their queue.
+   */
   readonly queue?: string
   readonly remarks: readonly Remark[]
 }
@@ -45,10 +48,14 @@ export class NotImportable extends Error {}
 
 export class ImportCollector {
   readonly drafts: (Origin & Draft)[] = []
+  /** The schedules and jobs that could not be imported. */
   readonly notTaken: (Origin & { readonly reason: string })[] = []
   /** Notes that apply to many tasks and are printed once. */
   readonly notes = new Set<string>()
-  /** Parts of the source that are not carried and belong to no single task. Like remarks, they fail `--strict`. */
+  /**
+   * Warnings about parts of the source that are not imported and belong to no single task. Any such warning makes
+   * `--strict` fail.
+   */
   readonly omissions = new Set<string>()
 
   /** Adds the draft that `make` returns. If `make` throws `NotImportable` or INVALID, records the rejection instead. */

@@ -51,7 +51,10 @@ export const readSystemd: Importer = async (context, files, reading) => {
   }
 }
 
-/** Adds the first damaged line, which is the likely cause. */
+/**
+ * Creates the error for a unit that lacks a required setting. The message mentions the unit's first malformed line,
+ * which is the likely cause.
+ */
 function incomplete(reason: string, unit: Unit | undefined): NotImportable {
   const [first] = unit?.remarks ?? []
   return new NotImportable(first === undefined ? `${reason}.` : `${reason}. ${first.field} ${first.reason}.`)
@@ -189,7 +192,9 @@ function intervalOf(timer: Fields): Pick<TaskOptions, 'every' | 'from'> {
   return { every }
 }
 
-/** Like systemd, skips an invalid event if the timer has a valid event too. */
+/**
+ * Parses the timer's `OnCalendar=` expressions. Like systemd, it skips an invalid expression if another one is valid.
+ */
 function calendarOf(timer: Fields, zoneOr: (named: string | undefined) => string): ScheduleFields[] {
   const events = timer.strings('OnCalendar')
   let invalid = 0

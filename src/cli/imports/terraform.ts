@@ -146,7 +146,8 @@ function dedented(text: unknown): unknown {
 function applyOperator(operator: string, a: unknown, b: unknown): unknown {
   if (isUnresolved(a) || isUnresolved(b)) return undefined
   if ([a, b].every(each => typeof each === 'object' && each !== null)) return undefined
-  // A variable's declared type may convert "true" or "1", and types are not evaluated.
+  // Treat the result as unknown if the values differ only in type, like "1" and 1. Terraform may convert a variable to
+  // its declared type, which this evaluator ignores.
   if (
     typeof a !== typeof b &&
     stringifyExact(a)?.replaceAll('"', '') === stringifyExact(b)?.replaceAll('"', '')
@@ -292,7 +293,8 @@ class Parser {
         parts.push(...this.#list(/~?\}/y))
         continue
       }
-      // A directive is not evaluated, and can contain quotes.
+      // Copy a template directive such as `%{ if ... }` as plain text. Match it whole, because a quote inside it must
+      // not end the string.
       const directive = this.#match(/%\{~?\s*(?:if|for)\b[^{}\n]*\}/y)
       if (directive !== undefined) {
         parts.push(() => directive)

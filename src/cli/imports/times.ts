@@ -31,8 +31,8 @@ export function mergeTimes(all: readonly ScheduleFields[]): ScheduleFields[] {
 }
 
 /**
- * On a day with more occurrences, only this many and the step to the next day are compared. Days near a DST transition
- * are compared in full.
+ * The maximum number of occurrences per day that are compared between the source and the task, which keeps frequent
+ * schedules cheap to verify. Days near a DST transition are always compared in full.
  */
 const COMPARED_PER_DAY_MAX = 48
 

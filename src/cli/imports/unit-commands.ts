@@ -142,7 +142,10 @@ function processCommand(
   return `(${[...steps, `exec ${words.join(' ')}`].join(' && ')})`
 }
 
-/** One shell word, in which only specifiers are expanded. */
+/**
+ * Converts a unit file value to one quoted shell word. It expands systemd specifiers such as `%h`, but no variables or
+ * wildcards.
+ */
 export function valueWord(text: string, { unit, remark }: Setting): string {
   let [word, literal] = ['', '']
   for (const [i, part] of text.split(/(%.)/).entries()) {
@@ -159,7 +162,9 @@ export function valueWord(text: string, { unit, remark }: Setting): string {
   return literal === '' && word !== '' ? word : word + quoted(literal)
 }
 
-/** Like `valueWord`, but wildcards match files, as they do in `EnvironmentFile=`. */
+/**
+ * Converts a path to a shell word. Wildcards stay unquoted so that they match files, as they do in `EnvironmentFile=`.
+ */
 export function pathWord(text: string, setting: Setting): string {
   return text
     .split(/([*?]|\[!?[\w.-]+\])/)

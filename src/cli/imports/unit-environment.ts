@@ -5,7 +5,10 @@
  * parsing, so the command needs nothing from the node that runs it. The shell evaluates only validated names and values that awk has single-quoted.
  */
 
-/** The programs are single-quoted for sh, so they write a single quote as \047. */
+/**
+ * An awk function that escapes a character for a single-quoted shell string. The awk programs are themselves
+ * single-quoted, so they write a single quote as \047.
+ */
 const QUOTE = String.raw`function q(c) { return c == "\047" ? "\047\\\047\047" : c }`
 
 /** Prints an `export` for each assignment. A quote is special only at the start of a value or after another quoted part. */
@@ -69,7 +72,10 @@ export function appendWords(name: string): string {
   return `eval 'set -- "$@"' "$(split_words "$${name}")"`
 }
 
-/** Adds the functions that `command` calls. The command stays in front, where task lists show it. */
+/**
+ * Wraps `command` in a script that defines the shell functions that it calls. The command comes first, so that it
+ * remains visible when a task list truncates the script.
+ */
 export function withFunctions(command: string): string {
   const used = Object.entries(FUNCTIONS).filter(([name]) => command.includes(`${name} `))
   if (used.length === 0) return command

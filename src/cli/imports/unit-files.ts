@@ -9,7 +9,7 @@ import type { Remark } from './reading.ts'
 type Section = Record<string, string | string[]>
 
 export interface Unit {
-  /** Settings that accumulate have a list. */
+  /** The settings by section name. A repeatable setting, such as `ExecStart=`, has an array of values. */
   readonly sections: Record<string, Section>
   /** Lines that are not settings, or that look damaged. */
   readonly remarks: Remark[]
@@ -88,7 +88,10 @@ export function isDisabled(path: string): boolean {
   return links.length > 0 && !links.flat().includes(basename(path))
 }
 
-/** A unit in one of systemd's folders can be overridden in the other folders under the same root. */
+/**
+ * Returns the directories to search for a unit and its overrides. For a unit in a standard location such as
+ * /usr/lib/systemd/system, these include its counterparts under /etc and /run.
+ */
 function foldersOf(path: string): string[] {
   const pattern = new RegExp(`^(.*?/)(?:${SEARCH_PATH.join('|')})/(systemd/(?:system|user))$`)
   const [, root, tail = ''] = pattern.exec(resolve(dirname(path))) ?? []
@@ -125,7 +128,7 @@ function readInto(unit: Unit, text: string, file: string): void {
 function assign(section: Section, name: string, value: string): void {
   // TimeoutSec is a shorthand that also sets TimeoutStartSec.
   if (name === 'TimeoutSec') delete section.TimeoutStartSec
-  // An empty trigger resets the triggers of all kinds.
+  // An empty value resets a setting. For a timer trigger such as `OnCalendar=`, systemd resets all other triggers too.
   if (value === '') for (const each of TRIGGERS.includes(name) ? TRIGGERS : [name]) delete section[each]
   else section[name] = LISTS.includes(name) ? [...(section[name] ?? []), value] : value
 }

@@ -37,7 +37,8 @@ export function serviceToOptions(
   const steps = [
     folder.startsWith('-') ? `{ ${cd} 2>/dev/null || cd /; }` : cd,
     ...[...variables].map(([name, word]) => `export ${name}=${word}`),
-    // A missing file fails the run, even if the first command is a condition or may fail.
+    // A missing environment file must fail the run. If the first command tolerates failure, it would hide that error,
+    // so load the files once beforehand.
     ...(commands[0]?.startsWith('{') && loads.length > 0 ? [`(${loads.join(' && ')})`] : []),
     ...commands,
   ]
@@ -53,7 +54,7 @@ export function serviceToOptions(
   return { payload: { command: withFunctions(steps.join(' && ')) }, ...policyOf(service, commands.length) }
 }
 
-/** The shell word for each variable. */
+/** Parses `Environment=` lines into a map from variable name to shell-quoted value. */
 function variablesOf(lines: readonly string[], setting: Setting): Map<string, string> {
   const variables = new Map<string, string>()
   for (const line of lines) {

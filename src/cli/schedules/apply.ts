@@ -173,7 +173,8 @@ async function report(
   for (const { id, action, changes, error } of tasks) {
     if (action === 'unchanged' || action === 'over') continue
     const [mark, style] = error === undefined ? MARKS[action] : (['!', 'red'] as const)
-    // The node remembers that a task has reached its `max`, but reveals this only when the task is scheduled.
+    // A task that has used up its `max` runs looks like a new task in the plan. The node remembers that the task has
+    // finished, but reports this only when the plan is applied.
     const mayHaveFinished = !isApplied && action === 'add' && changes.some(({ option }) => option === 'max')
     const why =
       error === undefined

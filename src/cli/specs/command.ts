@@ -32,6 +32,7 @@ export interface CommandSpec {
   readonly summary: string
   /** Additional help text, wrapped at 78 characters. */
   readonly details?: string
+  /** The positional arguments. */
   readonly words: readonly ArgumentSpec[]
   readonly options: readonly OptionSpec[]
   readonly examples: readonly string[]

@@ -52,7 +52,10 @@ export interface StartCrontab {
   readonly read: LoadedCrontab | CrontabDamaged
 }
 
-/** Rejects for an unreadable file, unless the node may have stored tasks from that file. */
+/**
+ * Reads the `--crontab` files at startup. An unreadable file is fatal on a first start. If the node may have stored
+ * tasks from that file, the error is returned instead, so that those tasks can keep running.
+ */
 export async function readCrontabsAtStart(
   context: CommandContext,
   paths: readonly string[],
@@ -184,7 +187,10 @@ function forceImportCommand({ file, name }: LoadedCrontab, { tz, form }: Crontab
   return ['carillon import crontab', shellQuote(file), '--prune --force', ...flags].join(' ')
 }
 
-/** The node holds a reference to this array, so additions take effect immediately. */
+/**
+ * Adds shell commands to the allowlist. The node holds a reference to the same array, so additions take effect
+ * immediately.
+ */
 function allow(allowed: string[] | undefined, commands: readonly string[]): void {
   const known = new Set(allowed)
   for (const command of commands) if (!known.has(command)) allowed?.push(command)
@@ -262,8 +268,8 @@ export function createHangUpCheck(
   env: Readonly<Record<string, string | undefined>>,
   hasTerminal = canOpenTerminal,
 ): () => boolean {
-  // Node.js resets the ignored SIGHUP that nohup(1) sets up. Detect nohup through `$_`, the program that the shell
-  // launched.
+  // Never stop on SIGHUP under nohup(1). Node.js undoes nohup's signal setting, so detect nohup through `$_`, which
+  // names the program that the shell launched.
   if (basename(env._ ?? '') === 'nohup') return () => false
   const hadTerminal = hasTerminal()
   return () => !hasCrontabs || (hadTerminal && !hasTerminal())

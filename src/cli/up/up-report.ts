@@ -165,7 +165,10 @@ export class UpReport {
     return ` at ${at}${state === 'retrying' || state === 'failed' ? ` (attempt ${attempt})` : ''}`
   }
 
-  /** Shell tasks all have the same handler, so their runs are labelled with the command. */
+  /**
+   * Returns the label of a run in the log, which is normally its handler name. Shell tasks all have the same handler,
+   * so their label is the command.
+   */
   #nameOf(run: RunView): string {
     const { name, task } = run
     const command = name === 'command' ? this.#commands.get(task) : undefined
@@ -178,7 +181,10 @@ export class UpReport {
   }
 }
 
-/** Errors of database drivers and of fetch often quote a URL with its password. */
+/**
+ * Removes secrets from the error in a run event. Errors of database drivers and of fetch often quote a URL with its
+ * password.
+ */
 function withRedactedError(event: EngineEvent): EngineEvent {
   if ((event.type !== 'run' && event.type !== 'retry') || event.run.error === undefined) return event
   return { ...event, run: { ...event.run, error: JSON.parse(JSON.stringify(event.run.error, redactField)) } }

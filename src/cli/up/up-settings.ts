@@ -35,6 +35,7 @@ export interface Settings extends CrontabSettings {
   readonly graceMs: number
   /** True if the API token is configured or stored, so that clients can authenticate. */
   readonly isApiOpen: boolean
+  /** The node shuts down after this long (`--for`). */
   readonly forMs: number | undefined
 }
 
@@ -127,8 +128,8 @@ async function encryptionOf(context: CommandContext): Promise<CreateNodeOptions<
   const path = context.flags.text('--encryption-keys')
   if (path === undefined) return undefined
   const text = await context.read(path, 'the key file')
-  // Strip comments, because a long one would be accepted as a weak key. A random key may start with `#` but contains no
-  // spaces.
+  // Remove comment lines from the key file, because a long comment would be accepted as a key. A real key may also
+  // start with `#`, so only lines that contain a space count as comments.
   return parseKeys(text.replace(/^\s*#.*[ \t]\S.*$/gm, ''), path)
 }
 

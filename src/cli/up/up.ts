@@ -36,7 +36,10 @@ const REPORTED_EVENTS = [
   'drained',
   'refused',
 ] as const
-/** Without a data directory, the generated token is not written anywhere that other commands could read. */
+/**
+ * Follows the API's URL in the startup output if nobody can know the token. Without a data directory, the generated
+ * token is not written to any file.
+ */
 const NO_TOKEN =
   ', with a token that is not stored anywhere. To use the API, set CARILLON_TOKEN for the node and its clients.'
 /** Counting the stored tasks at startup stops at this number. */
@@ -62,8 +65,8 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
   ])
   const began = performance.now()
   const startedAt = Date.now()
-  // Resolves when the command allowlist is complete. A task that is due immediately may come from a line that a damaged
-  // crontab has lost.
+  // Resolves when the allowlist of shell commands is complete. Until then, a command must not be rejected: if a crontab
+  // is damaged, the commands of its stored tasks are added only after the node has started.
   const allowed = Promise.withResolvers<void>()
   const command = await commandHandler(settings, allowed.promise)
   const handlers = { ...(command === undefined ? {} : { command }), ...settings.node.handlers } as Handlers
@@ -291,7 +294,8 @@ async function scheduleAtStart(node: Node, path: string, tasks: readonly object[
 }
 
 async function reportStopping(node: Node, report: UpReport, graceMs: number, signal: string): Promise<void> {
-  // This request precedes the close on the same channel, so it counts the runs in flight when the signal arrived.
+  // Count the runs that were in flight when the signal arrived. The engine handles calls in order, so it answers this
+  // call before it starts closing.
   const running = await node.status().then(
     status => status.runs.running,
     () => 0,

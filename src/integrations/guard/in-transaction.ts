@@ -157,8 +157,8 @@ function wasAutocommitted(result: unknown): boolean {
 }
 
 /**
- * Outside a transaction, the guard row would persist even if the work failed. Not every driver exposes its transaction
- * state.
+ * Throws if the connection has no open transaction, because the run would then be recorded as done even if its work
+ * failed. The check is best-effort, because not every driver exposes its transaction state.
  */
 function assertInTransaction(db: Transaction): void {
   const { isTransaction, inTransaction, totalCount, getConnection, getTransactionStatus } = (db ?? {}) as {
