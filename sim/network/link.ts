@@ -98,5 +98,5 @@ function combinedProbability(
 /** A connection times out after receiving nothing for this long. */
 export const SILENCE_MS = 15_000
 
-/** A lost packet is retransmitted after `firstMs`. The delay doubles up to `mostMs`. */
+/** A lost packet is retransmitted after `firstMs`. The delay doubles up to `maxMs`. */
 export const RETRANSMISSION = { firstMs: 200, maxMs: 3200 } as const
