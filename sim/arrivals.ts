@@ -34,7 +34,8 @@ export class Arrivals {
   #next(): void {
     const { clock, gapMs, act } = this.#parts
     const random = streamOf(this.#parts.random, 'arrivals')
-    // The number of draws in `act` depends on the state of the mesh, and must not shift later arrivals.
+    // Arrival times have their own random stream. `act` draws a varying amount of random numbers, which would otherwise
+    // shift later arrivals.
     clock.setTimer(-Math.log(1 - random.float()) * gapMs, () => {
       if (this.#isStopped) return
       act()

@@ -100,7 +100,8 @@ export function readFrame(bytes: Uint8Array, events: FrameEvents): void {
     } else if (type === MESSAGE.abort) events.abort(reader.varuint(), reader.u8())
     else if (type === MESSAGE.event) events.event(JSON.parse(reader.utf8(2 ** 24)) as EngineEvent)
     else if (type === MESSAGE.near) {
-      // Simulated clients ignore this hint when they choose IDs, but still validate it.
+      // This message hints at the ranges that a client should prefer for generated task IDs. Simulated clients only
+      // validate it.
       const of = reader.varuint()
       for (let left = reader.varuint(); left > 0; left--)
         if (reader.varuint() >= of) return events.unknown(type)

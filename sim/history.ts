@@ -45,6 +45,7 @@ export interface Spec {
   readonly policy: Policy
   /** The payload as JSON, if there is one. */
   readonly payload: string | undefined
+  /** How the task's simulated handler behaves. */
   readonly conduct: HandlerBehavior
   readonly keyTtlMs: number
   readonly ifAbsent: boolean
@@ -55,8 +56,10 @@ export interface Spec {
 /** A mutating call, including all its retries. */
 export interface Op {
   readonly method: Method | 'send'
+  /** Everything recorded about the task. */
   readonly story: TaskLog
   readonly caller: string
+  /** The caller's request number. */
   readonly n: number
   /** The task id, or a run id. */
   readonly target: string
@@ -129,8 +132,10 @@ export function isPaused(taskLog: TaskLog): boolean {
 }
 
 export interface Attempt {
+  /** Everything recorded about the task. */
   readonly story: TaskLog
   readonly runId: string
+  /** The task's generation, which changes when its ID is reused. */
   readonly life: number
   readonly instant: number
   readonly attempt: number
@@ -147,7 +152,8 @@ export interface Attempt {
   endedAt: number | undefined
   endedWall: number | undefined
   /**
-   * `killed` means that the worker died. `orphaned` means that the attempt ended while disconnected from the engine.
+   * How the attempt ended. `killed` means that the worker died. `orphaned` means that the attempt ended while
+   * disconnected from the engine.
    */
   end: 'completed' | 'failed' | 'fatal' | 'killed' | 'orphaned' | undefined
   result: string | undefined
@@ -183,6 +189,7 @@ export interface Boot {
 }
 
 export class History extends SimulationHistory {
+  /** The log of each task, by task ID. */
   readonly stories = new Map<string, TaskLog>()
   readonly boots: Boot[] = []
   readonly disturbances: FaultInterval[] = []

@@ -27,6 +27,7 @@ export interface HuntTarget {
 }
 
 interface HuntSummary {
+  /** The injected bug that was searched for. */
   readonly quarry: HuntTarget
   readonly hunts: readonly HuntResult[]
   /** Median number of seeds until detection, or undefined if any hunt missed the mutant. */

@@ -48,7 +48,7 @@ export async function* runJobs(
   }
 }
 
-/** Never rejects, so that an exception in one seed does not end the hunt. */
+/** Runs one seed. An exception becomes an inconclusive result, so that the remaining seeds still run. */
 export async function runJob(job: Job, runner: SeedRunner): Promise<SeedResult> {
   try {
     return await runner.run(job.seed, job.isAgain)
@@ -88,7 +88,10 @@ class Pool {
     for (const signal of SIGNALS) process.once(signal, this.#onSignal)
   }
 
-  /** Never rejects. If the child process dies, the result is marked inconclusive. */
+  /**
+   * Queues a job for the next idle child process. If that process dies, the promise resolves with an inconclusive
+   * result.
+   */
   run(job: Job): Promise<SeedResult> {
     return new Promise(done => {
       this.#waiting.push({ job, done })

@@ -11,7 +11,10 @@ import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp } from '../sr
 import { KIND, type Trace } from './trace.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
-/** Maximum jitter streams per process. A prime, so that round delays do not share a stream. */
+/**
+ * Maximum number of random generators for timer jitter per process. A timer uses its delay modulo this prime, so round
+ * delays get different generators.
+ */
 const JITTER_STREAMS = 1009
 
 export class SimulatedProcess {
@@ -190,7 +193,10 @@ class ProcessClock implements Clock {
     }
   }
 
-  /** Each delay has its own stream, so an extra timeout does not shift the periodic timers. */
+  /**
+   * Returns a random error of -1 to 2 ms for a timer. Each delay has its own random stream, so an extra timeout does
+   * not shift the periodic timers.
+   */
   #jitterOf(delayMs: number): number {
     if (this.#jitter === undefined || delayMs <= 0) return 0
     return streamOf(this.#jitter, Math.round(delayMs) % JITTER_STREAMS).float() * 3 - 1

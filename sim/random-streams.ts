@@ -14,7 +14,10 @@ export class RandomStreams extends SeededRandom {
     return new RandomStreams(`${this.seed}/${label}`)
   }
 
-  /** Unlike `fork`, a second call with the same source continues the sequence. */
+  /**
+   * Returns the generator for a named source of randomness. Unlike with `fork`, a second call with the same name
+   * continues the same sequence.
+   */
   stream(source: string | number): RandomStreams {
     let stream = this.#streams.get(source)
     if (stream === undefined) {

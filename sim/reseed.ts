@@ -26,7 +26,10 @@ async function reproducesBug(scenario: Scenario): Promise<boolean> {
   return (await failingCheckers(scenario, undefined)).length === 0
 }
 
-/** Tries the scenario's current seed first, and then counts up from 1. */
+/**
+ * Searches for a seed with which the scenario reproduces its bug. Tries the current seed first, and then counts up from
+ * 1.
+ */
 async function findSeed(scenario: Scenario): Promise<number | undefined> {
   for (let i = 0; i <= TRIES_MAX; i++) {
     const seed = i === 0 ? scenario.seed : i

@@ -71,7 +71,7 @@ export interface World {
 const REPORTED_VIOLATIONS_MAX = 5
 const ABORTED = 'the simulation itself failed'
 
-/** Runs and checks one simulation. Only the mutant uses `random`. */
+/** Runs one simulation and its checkers. `random` is passed to the injected bug, if there is one. */
 export async function runWorld(
   options: RunOptions,
   history: SimulationHistory,

@@ -7,12 +7,17 @@ export interface SeedResult {
   readonly seed: number
   readonly hash: string
   readonly faults: readonly string[]
-  /** The same faults, classified, with one entry per checker and kind. */
+  /**
+   * The violations in `faults`, classified as safety, liveness or inconclusive, with one entry per checker and kind.
+   */
   readonly failures: readonly Failure[]
+  /** The last lines of the trace, for a failure report. */
   readonly latest: readonly string[]
   /** A short description of the configuration that the seed chose. */
   readonly drawn?: string
-  /** Counters with `max` in their names are combined by their maximum. */
+  /**
+   * Statistics by name. They are summed across seeds, except that names containing the word `max` keep their maximum.
+   */
   readonly counters: Readonly<Record<string, number>>
   readonly virtualMs: number
   readonly events: number
@@ -29,7 +34,7 @@ export interface SeedRunner {
   readonly title: string
   /** Whether this runner supports `--shrink`. */
   readonly canShrink: boolean
-  /** The mix that a seed uses or draws. */
+  /** Returns the name of the fault mix that a seed runs with. */
   mixOf(seed: number): string
   /** Briefly describes how much work a seed did. */
   work(result: SeedResult): string

@@ -12,7 +12,7 @@ import type { SeedResult, SeedRunner } from './seed-runner.ts'
 import type { Recording } from './viewer/recording.ts'
 import { type PageParts, renderViewerHtml } from './viewer/write.ts'
 
-/** Returns true if all seeds passed. `args` is the command line to pass to child processes. */
+/** Runs the selected seeds, and returns true if all passed. `args` is the command line to pass to child processes. */
 export async function runSeeds(
   options: Options,
   runner: SeedRunner,

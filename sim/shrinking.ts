@@ -10,7 +10,7 @@ import { runPlan } from './mesh/run.ts'
 import { planOf, type Scenario, scenarioOf, writeScenario } from './mesh/scenario.ts'
 import { checkerNameOf, describeSize, type ShrinkPorts, shrink } from './mesh/shrink.ts'
 
-/** Resolves with the exit code. */
+/** Writes the selected seed's plan to a scenario file. Resolves with the exit code. */
 export async function saveScenario(options: Options, file: string): Promise<number> {
   const { mutant } = options
   const scenario = { ...scenarioToRun(options), ...(mutant === undefined ? {} : { mutant }) }
@@ -20,7 +20,9 @@ export async function saveScenario(options: Options, file: string): Promise<numb
   return 0
 }
 
-/** Resolves with the exit code, which is 1 if the scenario passes and so cannot be shrunk. */
+/**
+ * Minimizes a failing scenario and writes it to `file`. Resolves with the exit code, which is 1 if the scenario passes.
+ */
 export async function shrinkTo(options: Options, file: string): Promise<number> {
   const scenario = scenarioToRun(options)
   const { mutant: name, tries: triesMax } = options

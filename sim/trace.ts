@@ -18,7 +18,10 @@ interface Line extends TraceNote {
   readonly wall: number
 }
 
-/** Lines are formatted on demand, because most are never read. */
+/**
+ * Formats a trace line with its monotonic and wall-clock times. This happens on demand, because most lines are never
+ * read.
+ */
 function formatLine({ at, wall, text }: Line): string {
   return `${at.toFixed(3).padStart(12)} ${new Date(wall).toISOString()} ${text}`
 }

@@ -26,7 +26,10 @@ interface VirtualClockOptions {
 /** The `loopEvery` value for simulations without real I/O. */
 export const EVENTS_PER_YIELD = 64
 const delayMsMax = 2 ** 31 - 1
-/** Captured at load time, because a test framework may install fake timers later. */
+/**
+ * The real scheduling functions. They are captured at load time, because a test framework may install fake timers
+ * later.
+ */
 const { nextTick } = process
 const immediate = setImmediate
 

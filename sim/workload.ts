@@ -156,7 +156,10 @@ export class Workload {
     client.schedule([{ story: taskLog, spec: this.#spec(taskLog.id, { at: this.#randomDueTime() }) }])
   }
 
-  /** Changes an existing task. Except for loose IDs, it does nothing while an earlier call has no known outcome. */
+  /**
+   * Makes a random change to an existing task. Unless the task allows concurrent calls, it does nothing while an
+   * earlier call has no known outcome.
+   */
   #change(client: SimulatedClient): void {
     const taskLog = this.#pick(this.#named)
     if (taskLog === undefined) return this.#scheduleOneOff(client)
@@ -247,7 +250,10 @@ export class Workload {
     return `m.${Buffer.from(this.#random.bytes(9)).toString('hex')}`
   }
 
-  /** Picks a due time: now, soon, beyond the load horizon, after the simulation's end, or in the past. */
+  /**
+   * Picks a due time: now, soon, late enough that the task may be loaded from disk, after the simulation's end, or in
+   * the past.
+   */
   #randomDueTime(): number {
     const now = this.#clock.now()
     const roll = this.#random.float()

@@ -35,7 +35,7 @@ export const MIXES: Readonly<Record<string, readonly string[]>> = {
   stall: ['stall-crash', 'worker-loss'],
   /** Tests journal replay after an interrupted index flush. */
   spill: ['crash-in-spill', 'worker-loss'],
-  /** Each seed enables a random subset of the untargeted faults. */
+  /** Each seed enables a random subset of all faults, except those that have a dedicated mix above. */
   all: FAULTS.map(fault => fault.name).filter(name => !TARGETED_FAULTS.includes(name)),
 }
 

@@ -31,9 +31,12 @@ interface DriverParts {
   readonly userTimers: UserTimers
 }
 
-/** A skip ends this long before a task is due, so that the engines read their clocks in time. */
+/**
+ * When idle time is skipped, the skip ends this long before a task is due, so that the engines read their clocks in
+ * time.
+ */
 const SKIP_MARGIN_MS = CLOCK_POLL_MS + 50
-/** Shorter idle periods are simulated instead of skipped. */
+/** The shortest idle period that the clock jumps over. Shorter periods are simulated event by event. */
 const SKIP_MS_MIN = 500
 /** The interval between checks of whether all nodes are idle. */
 const IDLE_CHECK_MS = 200
@@ -52,9 +55,9 @@ export class Driver {
   #lastActivityAt = 0
   /** The monotonic time of the next idle check. */
   #nextIdleCheckAt = 0
-  /** No skip starts before this monotonic time. */
+  /** The monotonic time by which the mesh has recovered from the latest fault. Idle time is not skipped before then. */
   #settledAt = 0
-  /** The end of the current skip in epoch milliseconds, or undefined if the mesh is not idle. */
+  /** The epoch time up to which the clock may jump because nothing is due, or undefined if the mesh is not idle. */
   #idleUntil: number | undefined
   /** Skipped time that the engines have not been notified of. */
   #skippedMs = 0
@@ -86,13 +89,16 @@ export class Driver {
     this.endSkip()
   }
 
-  /** A fault began or ended. Recovery includes silent retries, so it is simulated in full. */
+  /**
+   * Records that a fault began or ended, and disables the skipping of idle time for `SETTLE_MS`. A recovering mesh can
+   * look idle while it waits to retry.
+   */
   recordFault(): void {
     this.recordActivity()
     this.#settledAt = this.#lastActivityAt + SETTLE_MS
   }
 
-  /** Ends the current skip, if there is one. */
+  /** Stops skipping idle time, and notifies the engines and user timers of the time that was skipped. */
   endSkip(): void {
     const skippedMs = this.#skippedMs
     this.#idleUntil = undefined
@@ -254,7 +260,9 @@ export class Driver {
     return true
   }
 
-  /** Returns the epoch time at which a skip would end, or undefined if the mesh is not idle for long enough. */
+  /**
+   * Returns the epoch time up to which idle time can be skipped, or undefined if the mesh is not idle for long enough.
+   */
   #endOfIdleTime(): number | undefined {
     const { clock, log, nodes, workTimers, userTimers } = this.#parts
     const now = clock.monotonic()

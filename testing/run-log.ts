@@ -173,7 +173,7 @@ export class RunLog {
     const failed = (error: unknown): void => {
       for (const entry of entries) this.#recordEnd(entry, 'failed', error)
     }
-    // The run can end during the call, if the handler calls run.restart() before its first await.
+    // Register the invocation before calling the handler, because `run.restart()` can end the run synchronously.
     this.#open.add(invocation)
     let result: unknown
     try {
@@ -234,8 +234,8 @@ export class RunLog {
   }
 
   /**
-   * Awaiting a step counts as waiting for the mesh. The step's function blocks virtual time like a handler, even after
-   * the handler has returned.
+   * Wraps the run's workflow methods, so that virtual time can advance while the handler awaits them. A step's own
+   * function blocks virtual time while it works, even after the handler has returned.
    */
   #watchSteps(run: HandlerRun, invocation: Invocation): void {
     const { step, sleep, sleepUntil, waitFor, all } = run

@@ -24,11 +24,14 @@ import type { Clock } from '../src/ports/clock.ts'
 import type { Store } from '../src/ports/store.ts'
 import { SETTLE_MS, type UserTimers, type WorkTimers } from './timers.ts'
 
-/** The engine reads its clock this often, so a skip must end at least this long before the next task is due. */
+/**
+ * The interval at which the engine reads its clock. Skipping idle time must stop at least this long before the next
+ * task is due.
+ */
 export const CLOCK_POLL_MS = 250
 /**
- * How far ahead the due loader reads. All tasks due in this period are in memory, so the engine knows the next due
- * time.
+ * How far ahead the engine loads tasks from disk. All tasks due in this period are in memory, so the engine knows the
+ * next due time.
  */
 export const LOOKAHEAD_MS = 400 * 86_400_000
 /** The number of hash ranges. It matches the simulator and is lower than in production. */
@@ -50,7 +53,7 @@ interface NodePorts {
   readonly random: SeededRandom
   readonly workTimers: WorkTimers
   readonly userTimers: UserTimers
-  /** Undefined for a standalone node. */
+  /** The node's machine on the simulated network, or undefined for a standalone node. */
   readonly host: SimulatedHost | undefined
 }
 
@@ -123,7 +126,8 @@ export class SimulatedNode {
       return Number.POSITIVE_INFINITY
     if (mesh.ranges.watched > 0) return Number.POSITIVE_INFINITY
     const { unsure, waiting } = mesh.ranges.status()
-    // An isolated node may never confirm that it owns its ranges, so this wait must be finite.
+    // Wait longer while ranges are being acquired or copied. The wait must be finite, because an isolated node may
+    // never confirm that it owns its ranges.
     return unsure > 0 || waiting > 0 || mesh.ranges.copying > 0 ? SETTLE_MS : IDLE_AFTER_MS
   }
 

@@ -2,18 +2,24 @@
 
 import type { Clock, Timer } from '../src/ports/clock.ts'
 
-/** An upper bound on the engine timeouts and retry delays that can lead to visible work. */
+/**
+ * How long a mesh may need to recover from a fault. It is an upper bound on the engine timeouts and retry delays that
+ * can lead to visible work.
+ */
 export const SETTLE_MS = 35_000
 
 /**
- * Tracks the timers that an engine sets while it is active: timeouts, retries and deferred writes. A skip pauses these
- * timers, so they must fire first. Heartbeats and polls renew their timers without other activity and are not tracked.
+ * Tracks the timers that an engine sets while it is working: timeouts, retries and deferred writes. Engine timers do
+ * not advance while idle time is skipped, so these must fire first. Heartbeat and polling timers are not tracked.
  */
 export class WorkTimers {
   readonly #clock: Clock
   /** The monotonic due time of each tracked timer. */
   readonly #pending = new Map<Timer, number>()
-  /** The timers that were set at time `#recentAt`. They become pending only if there is activity at that same time. */
+  /**
+   * The timers that were set at the time `#recentAt`. They are tracked only if the engine also did work at that time,
+   * which distinguishes them from heartbeats.
+   */
   readonly #recent = new Map<Timer, number>()
   #recentAt = Number.NaN
   #activeAt = Number.NaN
@@ -100,7 +106,7 @@ export class UserTimers {
     }
   }
 
-  /** Sets the timers again after a skip. */
+  /** Reschedules all timers for their remaining delay, after the wall clock has jumped over idle time. */
   rearm(): void {
     for (const deadline of this.#deadlines) {
       deadline.timer.cancel()

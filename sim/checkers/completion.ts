@@ -15,7 +15,10 @@ export const RECOVERY_MS = 3000
 const OVERLOAD_THRESHOLD = 10
 /** A run may be discarded if its task is replaced or cancelled within this time after the run became due. */
 export const DISCARD_WINDOW_MS = 40_000
-/** All runs that were due at a crash start within this time (docs/guides/dead-letters.md). */
+/**
+ * After a crash, the runs that were due start one at a time, to isolate a run that kills the process. All of them start
+ * within this time (docs/guides/dead-letters.md).
+ */
 const QUARANTINE_MS = 63_000
 
 export const completion: Checker = {
@@ -250,7 +253,10 @@ function checkFollowUp(history: History, taskLog: TaskLog, fail: (text: string) 
   }
 }
 
-/** A dead task may stay listed for a while after a cancel call. */
+/**
+ * Whether the task's last call was a cancel that returned false. The task may then still be listed as dead (permanently
+ * failed).
+ */
 function mayStayDead(taskLog: TaskLog): boolean {
   return taskLog.ops.at(-1)?.answer?.cancelled === false
 }

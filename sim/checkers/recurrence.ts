@@ -130,7 +130,10 @@ function checkChain(
   }
 }
 
-/** Compares payloads instead of calls, because a later call may have sent the same definition. */
+/**
+ * Whether the attempt ran under this definition of its task. Payloads are compared instead of calls, because a later
+ * call may have sent the same definition.
+ */
 function belongsToVersion(attempt: Attempt, version: Version): boolean {
   return attempt.version?.spec?.payload === version.spec.payload
 }

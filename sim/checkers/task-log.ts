@@ -17,8 +17,8 @@ export interface Version {
   /** The call that replaced or cancelled this version, if any. */
   endedBy: Op | undefined
   /**
-   * Each interval runs from sending a pause to the acknowledgement of the resume. `to` is Infinity if there was no
-   * resume.
+   * The periods in which the task may have been paused, from sending the pause to the acknowledgement of the resume.
+   * `to` is Infinity if there was no resume.
    */
   readonly pauses: Array<{ readonly from: number; to: number }>
 }

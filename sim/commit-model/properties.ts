@@ -5,7 +5,10 @@ import { isCaughtUp, isMarked, nextCommitted } from './replica.ts'
 import { EMPTY_NODE, has, type Node, type State } from './state.ts'
 
 export const PROPERTIES = {
-  /** A change is committed or void, permanently. No mark covers a void intent, and no committed intent is removed as void. */
+  /**
+   * A proposed change (an intent) is either committed or discarded, never both. Raft's commit position (the mark) never
+   * covers a discarded intent, and no node removes a committed one.
+   */
   'one fate': ({ sent, committed }) =>
     sent.every(
       entry =>
@@ -13,7 +16,10 @@ export const PROPERTIES = {
         (committed.includes(entry) ? !has(sent, 'removal', entry) : !isMarked(committed, entry)),
     ),
 
-  /** Acquiring an epoch decides all open proposals, so the marks that a new holder received stay complete. */
+  /**
+   * Once a node has acquired a new epoch, no proposal of an earlier epoch can commit. The list of commits that the node
+   * received with the epoch therefore stays complete.
+   */
   'an epoch decides earlier proposals': ({ nodes, committed }) =>
     nodes.every(
       ({ epoch, tenure, needs }) =>
@@ -55,14 +61,20 @@ export const PROPERTIES = {
       return task.phase !== 'completed' || (before?.phase === 'running' && before.fence === task.fence)
     }),
 
-  /** If a disk may still be lost, any two disks must be enough. */
+  /**
+   * A new owner can always recover all committed changes. If a disk may still be lost, any two of the three disks must
+   * be enough.
+   */
   'a new holder is never stuck': state =>
     state.disksToLose === 0
       ? canCatchUp(state, state.nodes)
       : state.nodes.every((_, lost) => canCatchUp(state, state.nodes.toSpliced(lost, 1))),
 } satisfies Properties<State>
 
-/** Whether a holder reaches the marks from the disks of `survivors` alone, even if it receives every removal before it publishes. */
+/**
+ * Whether a new owner can recover every committed change from the disks of `survivors` alone. Assumes the worst case,
+ * in which all removals of proposals arrive first.
+ */
 function canCatchUp({ sent, committed }: State, survivors: readonly Node[]): boolean {
   const log = sent.filter(
     entry => entry.kind === 'removal' || survivors.some(({ disk }) => disk.log.includes(entry)),

@@ -25,7 +25,7 @@ import {
   type Tenure,
 } from './state.ts'
 
-/** The rules that can be switched off. */
+/** The protocol's safety rules. Each can be switched off, to show that the model then finds a violation. */
 export const RULES = [
   'commit-before-apply',
   'replicas-before-mark',
@@ -41,11 +41,14 @@ export const RULES = [
 
 export type Rule = (typeof RULES)[number]
 
-/** Crashes, ended tenures and deliveries need no bound. */
+/** Limits that keep the state space finite. Crashes, resignations and deliveries need no limit of their own. */
 export interface Bounds {
-  /** The holder of the last epoch does not give it up. */
+  /** How many times a node may acquire ownership of the range. The owner in the last epoch never resigns. */
   readonly epochs: number
-  /** Proposals of all nodes, committed or not. Creation, claim, completion and dropping the record take four. */
+  /**
+   * Maximum number of proposals by all nodes, committed or not. A task's full life cycle takes four: creation, claim,
+   * completion and deletion.
+   */
   readonly proposals: number
   readonly lostDisks: number
 }
@@ -53,8 +56,8 @@ export interface Bounds {
 interface Options extends Bounds {
   readonly without?: Rule | undefined
   /**
-   * Switches the partial-order reduction off. No step of a passive replica depends on its log. By default its deliveries are therefore
-   * postponed until it acknowledges an intent or acquires an epoch.
+   * Whether to explore every delivery order. By default, deliveries to a non-owner are postponed until it acknowledges
+   * a proposal or becomes the owner, because its other steps do not read its log (partial-order reduction).
    */
   readonly allDeliveries?: boolean
 }
@@ -91,7 +94,10 @@ export class CommitModel implements Model<State> {
     return this.#options.without !== rule
   }
 
-  /** Marks are cumulative, so a request also commits the earlier proposals of its tenure. */
+  /**
+   * Yields the steps in which Raft commits a submitted proposal. A commit also includes the earlier proposals of the
+   * same epoch.
+   */
   *#raft(state: State): Iterable<Step<State>> {
     const open = state.submitted.filter(intent => !state.committed.includes(intent))
     for (const { epoch, n, name } of open) {
@@ -123,8 +129,10 @@ export class CommitModel implements Model<State> {
   }
 
   /**
-   * After the last epoch is acquired, a restarted node cannot become a holder again. A crash is then equivalent to taking no further step.
-   * A lost disk then only affects whether a new holder is stuck, and that property tries the loss of each disk itself.
+   * Yields the steps in which the node resigns, crashes or loses its disk.
+   *
+   * Crashes and disk losses are omitted in the last epoch. A restarted node cannot become the owner again, so a crash
+   * equals taking no further step. The property 'a new holder is never stuck' tries the loss of each disk itself.
    */
   *#faults(state: State, node: Node): Iterable<Move> {
     const { epochs } = this.#options
@@ -161,7 +169,10 @@ export class CommitModel implements Model<State> {
       yield ['times out and removes its intents', this.#resign(state, this.#remove(node, tenure.pending))]
   }
 
-  /** The changes that a holder may make to its draft. A holder may presume at any time that the attempt of an earlier tenure is lost. */
+  /**
+   * Yields the task states that the owner may propose next. The owner may assume at any time that an attempt from an
+   * earlier epoch is lost.
+   */
   *#transitions({ disk, attempts }: Node, { draft: { phase, fence }, claimed }: Tenure): Iterable<Task> {
     if (phase === 'absent') yield { phase: 'queued', fence }
     if (phase === 'completed' || phase === 'cancelled') yield { phase: 'dropped', fence }
@@ -190,7 +201,10 @@ export class CommitModel implements Model<State> {
     return [`proposes ${intent.name}`, node]
   }
 
-  /** The write quorum is the proposer and one peer. */
+  /**
+   * Yields the steps that submit a proposal to Raft. The proposer and one peer (a write quorum) must have stored it
+   * first.
+   */
   *#submit(state: State, node: Node, intent: Intent): Iterable<Move> {
     const submitted = including(state.submitted, intent)
     if (!this.#follows('replicas-before-mark')) yield [`submits ${intent.name}`, node, { submitted }]
@@ -202,7 +216,10 @@ export class CommitModel implements Model<State> {
     }
   }
 
-  /** Raft's response has arrived, possibly long after the next epoch began. */
+  /**
+   * Returns the step in which the owner learns of a commit and publishes the change. Raft's response may arrive long
+   * after the next epoch began.
+   */
   #confirmed(state: State, before: Node, tenure: Tenure, intent: Intent): Move {
     const node = this.#publish({ ...before, tenure: { ...tenure, pending: tenure.pending.slice(1) } }, intent)
     const { phase, fence } = intent.task
@@ -223,7 +240,10 @@ export class CommitModel implements Model<State> {
     return write(node, this.#entries.change(intent, dot, including(earlier, intent)))
   }
 
-  /** A holder removes the intents of earlier epochs. An intent of a later epoch ends the tenure. */
+  /**
+   * Makes an owner remove the undecided proposals of earlier epochs. If it finds a proposal of a later epoch, it has
+   * been replaced and resigns.
+   */
   #sweep(state: State, node: Node): Node {
     if (node.tenure === undefined) return node
     const foreign = openIntents(node.disk.log).filter(({ epoch }) => epoch !== node.epoch)
@@ -234,7 +254,10 @@ export class CommitModel implements Model<State> {
     return stale.length < foreign.length ? this.#resign(state, swept) : swept
   }
 
-  /** Discards the draft. A proposal that was never submitted is void immediately. */
+  /**
+   * Gives up ownership and discards the uncommitted task state. Proposals that were never submitted to Raft cannot
+   * commit, so they are removed immediately.
+   */
   #resign(state: State, node: Node): Node {
     const unsubmitted = node.tenure?.pending.filter(intent => !state.submitted.includes(intent)) ?? []
     return this.#remove({ ...node, epoch: 0, needs: [], tenure: undefined }, unsubmitted)

@@ -1,8 +1,10 @@
 /**
- * A model of follow-up receipts. Three successive holders of a source range deliver one strict follow-up to a target range.
+ * A model of receipts, the records with which a target range remembers that it has already created a follow-up task.
+ * Three successive owners (holders) of a source range deliver one strict follow-up to the target.
  *
- * Commits are atomic here, and the target is a single register, because protocol.ts checks that each range has one linear history.
- * The target may forget the follow-up's id at any time. The parent run is strict, so it writes the outbox entry once.
+ * Commits are atomic here, and the target is a single register, because protocol.ts checks that each range has one
+ * linear history. The target may forget the follow-up's ID at any time. The parent run is strict, so it writes the
+ * outbox entry once.
  */
 
 import type { Model, Properties, Step } from './explore.ts'
@@ -20,7 +22,10 @@ type Outbox = 'unwritten' | 'waiting' | 'removed'
 interface State {
   /** The committed state of the outbox entry. */
   readonly outbox: Outbox
-  /** By epoch: the entry as that epoch's holder sees it. All holders except the last are stale. */
+  /**
+   * The outbox entry as each successive owner of the source range sees it, oldest first. Only the last owner is
+   * current.
+   */
   readonly holders: ReadonlyArray<Outbox | 'resigned'>
   /** A delivery in flight may arrive any number of times. */
   readonly isInFlight: boolean
@@ -77,7 +82,8 @@ function* sourceSteps(state: State, without?: Condition): Iterable<Step<State>> 
 
 function* targetSteps(state: State, without?: Condition): Iterable<Step<State>> {
   const { outbox, isInFlight, receipt, isRemembered, creations } = state
-  // A delivery that has outlived its receipt is old enough to be checked with the source.
+  // A delivery that arrives after its deduplication receipt was dropped is so old that the target first asks the source
+  // whether it is still pending.
   const isVerified = outbox === 'waiting' || without === 'verify-old-deliveries'
   if (isInFlight) yield ['the deliveries in flight end', { ...state, isInFlight: false }]
   if (isRemembered) yield ['the target forgets the id', { ...state, isRemembered: false }]

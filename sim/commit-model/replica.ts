@@ -1,8 +1,14 @@
-/** One replica in the commit model: how it merges entries, and how it compares its log with Raft's marks. */
+/**
+ * One replica in the commit model: how it merges log entries, and how it finds the committed changes that it lacks. An
+ * intent is a proposed change. A mark is a writer's highest committed change number.
+ */
 
 import { type Disk, type Entry, has, type Intent, including, type Log, PHASES, type Task } from './state.ts'
 
-/** Applies an entry after its missing causes. An entry that is in the log already is ignored, as a version vector would do. */
+/**
+ * Applies a log entry, after first applying any missing entries that it depends on. An entry that is already in the log
+ * is ignored.
+ */
 export function apply(before: Disk, entry: Entry): Disk {
   if (before.log.includes(entry)) return before
   const { log, task, outbox } = entry.causes.reduce(apply, before)
@@ -16,14 +22,20 @@ export function withFollowUp(disk: Disk, { phase, fence }: Task): Disk {
   return { ...disk, outbox: [...disk.outbox, fence] }
 }
 
-/** A merge knows no epochs and retracts nothing. A dropped record leaves no tombstone, so a creation brings it back. */
+/**
+ * Merges two states of the task: the later phase wins, and then the higher fencing token, whatever the epoch. A deleted
+ * record leaves no tombstone, so a creation brings it back.
+ */
 function merge(stored: Task, incoming: Task): Task {
   if (stored.phase === 'dropped' && incoming.phase === 'queued') return incoming
   const order = PHASES.indexOf(incoming.phase) - PHASES.indexOf(stored.phase) || incoming.fence - stored.fence
   return order > 0 ? incoming : stored
 }
 
-/** The intents that are neither published nor removed. Publishing includes the removal, which no replica can receive before the change. */
+/**
+ * Returns the proposals in the log that are neither published nor removed. In the model, publishing a proposal also
+ * counts as removing it.
+ */
 export function openIntents(log: Log): Intent[] {
   return log.filter(
     (entry): entry is Intent =>
@@ -39,7 +51,10 @@ export function isCaughtUp(log: Log, marks: readonly Intent[]): boolean {
   return marks.every(({ actor, n }) => appliedOf(log, actor) >= n)
 }
 
-/** The intent that a new holder publishes next. All marked intents must have arrived, and only one actor may be behind its mark. */
+/**
+ * Returns the committed proposal that a new owner must publish next in order to catch up. Returns undefined unless all
+ * the missing ones are in its log and come from one writer (actor).
+ */
 export function nextCommitted(log: Log, marks: readonly Intent[]): Intent | undefined {
   const lacking = marks.filter(({ actor, n }) => appliedOf(log, actor) < n)
   const actor = lacking[0]?.actor
@@ -49,7 +64,9 @@ export function nextCommitted(log: Log, marks: readonly Intent[]): Intent | unde
   return openIntents(log).find(intent => intent.actor === actor && intent.n === n)
 }
 
-/** The version vector's entry for an actor. */
+/**
+ * Counts the consecutive changes of one writer (actor) in the log. This is the writer's entry in the version vector.
+ */
 function appliedOf(log: Log, actor: number): number {
   let n = 0
   while (log.some(each => each.kind === 'change' && each.intent.actor === actor && each.intent.n === n + 1))

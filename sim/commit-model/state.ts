@@ -10,18 +10,21 @@ export const PHASES = ['absent', 'queued', 'running', 'completed', 'cancelled', 
 /** The task's record. In the phase `dropped` the record is gone, and only the request log remembers the creation. */
 export interface Task {
   readonly phase: (typeof PHASES)[number]
-  /** The number of the latest claim, or 0. */
+  /** The fencing token of the latest attempt, or 0 before the first. */
   readonly fence: number
 }
 
 interface Replicated {
   readonly id: number
   readonly name: string
-  /** A replica applies these entries first. */
+  /** The entries that this entry depends on. A replica applies them first. */
   readonly causes: Log
 }
 
-/** A proposal to change the record to `task`. Its dot is (`actor`, `n`). */
+/**
+ * A proposal to change the record to `task`. It is identified by its writer (`actor`) and that writer's sequence number
+ * `n`.
+ */
 export interface Intent extends Replicated {
   readonly kind: 'intent'
   readonly epoch: number
@@ -30,13 +33,13 @@ export interface Intent extends Replicated {
   readonly task: Task
 }
 
-/** The published change of an intent, or the removal of an intent that a node considers void. */
+/** A log entry that resolves a proposal: `change` publishes it, and `removal` discards it. */
 interface Decision extends Replicated {
   readonly kind: 'change' | 'removal'
   readonly intent: Intent
 }
 
-/** The outcome of a detached attempt. */
+/** A log entry with the outcome of an attempt whose node lost ownership while the attempt ran. */
 interface Report extends Replicated {
   readonly kind: 'report'
   readonly fence: number
@@ -51,7 +54,10 @@ export interface Tenure {
   readonly draft: Task
   /** Unpublished proposals, oldest first. */
   readonly pending: readonly Intent[]
-  /** The fence that this tenure has claimed, or 0. All other attempts of the node are detached. */
+  /**
+   * The fencing token of the attempt that the node has claimed in this period of ownership, or 0. Its other attempts
+   * date from earlier periods.
+   */
   readonly claimed: number
 }
 
@@ -64,9 +70,9 @@ export interface Disk {
 
 export interface Node {
   readonly disk: Disk
-  /** The epoch that the node believes it holds. 0: the node is a passive replica. */
+  /** The epoch in which the node believes that it owns the range, or 0 if it is only a replica. */
   readonly epoch: number
-  /** Until the tenure begins: the marks that Raft returned with the epoch. */
+  /** The committed proposals that a new owner must apply before it may act. Raft returns them with the epoch. */
   readonly needs: readonly Intent[]
   readonly tenure: Tenure | undefined
   /** The latest proposal of this process. */
@@ -77,15 +83,15 @@ export interface Node {
 
 export interface State {
   readonly nodes: readonly Node[]
-  /** Raft's epoch. */
+  /** The latest ownership epoch that Raft has granted. */
   readonly epoch: number
-  /** The intents that Raft has committed, in order. The mark of an actor is its highest number in this list. */
+  /** The proposals that Raft has committed, in order. */
   readonly committed: readonly Intent[]
   /** Commit requests. Each may reach Raft at any later time, or never. */
   readonly submitted: readonly Intent[]
   /** Every entry that was written. Each may still arrive after its writer has lost its disk. */
   readonly sent: Log
-  /** The fence of each handler start. */
+  /** The fencing token of every handler invocation so far. */
   readonly starts: readonly number[]
   /** How many more disks may be lost. */
   readonly disksToLose: number

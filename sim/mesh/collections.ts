@@ -11,7 +11,10 @@ import { Run, TaskRecord } from '../../src/model/task/record.ts'
 /** Entry counts keyed by `Class.#field`, summed over all instances of the class. */
 export type CollectionSizes = ReadonlyMap<string, number>
 
-/** Larger collections hold data instead of components, so their entries are not traversed. */
+/**
+ * The entries of a collection are searched for nested collections only up to this size. Larger collections hold plain
+ * data.
+ */
 const TRAVERSED_ENTRIES_MAX = 64
 
 /** Walks the engine's object graph, and stops at objects for which `isExternal` is true. */
@@ -95,7 +98,7 @@ class FieldReader {
     return this.#post<{ result: RemoteObject }>('Runtime.callFunctionOn', params).result
   }
 
-  /** An inspector session on the same thread responds synchronously. */
+  /** Sends an inspector command and returns its result. A session on the same thread responds synchronously. */
   #post<Answer>(method: string, params: object): Answer {
     let answer: unknown
     this.#session.post(method, params, (error, result) => {

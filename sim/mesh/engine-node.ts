@@ -41,7 +41,7 @@ interface NodePorts {
   readonly history: MeshHistory
   readonly host: SimulatedHost
   readonly random: SeededRandom
-  /** Wraps the store of an engine, for mutants. */
+  /** Wraps the engine's store, so that mutation tests can inject a storage bug. */
   readonly storeHook?: StoreHook | undefined
   /** Whether to subscribe to run events, which the checkers of strict tasks need. */
   readonly hasStrict: boolean
@@ -63,7 +63,10 @@ type StartOptionsFactory = (isFirstStore: boolean) => Partial<MeshOptions>
 
 export const RANGES = 16
 
-/** By default the history only samples the successes of a busy handler. The checkers need every run. */
+/**
+ * Run history options that record every run, as the checkers require. By default, the successes of a busy handler are
+ * only sampled.
+ */
 const FULL_HISTORY = { ...RUN_HISTORY_DEFAULTS, hourMax: Number.POSITIVE_INFINITY }
 /** Delay before the simulated operator restarts a node that failed on a rolled-back, corrupt or full disk. */
 const RESTART_DELAY_MS = 500

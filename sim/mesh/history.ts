@@ -53,7 +53,8 @@ interface RejectionReport {
 }
 
 /**
- * `cut-off` means running without good links to a majority. `apart` means that the node has left or has not joined yet.
+ * A node's actual state. `cut-off` means running without good links to a majority. `apart` means that the node has left
+ * or has not joined yet.
  */
 export type NodeState = 'apart' | 'down' | 'starting' | 'up' | 'cut-off' | 'paused' | 'stopping'
 
@@ -82,10 +83,11 @@ export class MeshHistory extends SimulationHistory {
     readonly at: number
     readonly node: number
     readonly range: number
+    /** True if the node acquired the range, and false if it released the range. */
     readonly acts: boolean
   }[] = []
   readonly rejections: RejectionReport[] = []
-  /** Every suspicion that a node raised or received. */
+  /** Every time that a node's failure detector suspected a member of being dead, or learned of such a suspicion. */
   readonly suspicions: { readonly at: number; readonly node: number; readonly about: StoreId }[] = []
   readonly injectedFaults: InjectedFault[] = []
   /** Periods in which retransmissions or a slow link delayed frames by seconds. */

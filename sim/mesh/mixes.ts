@@ -62,8 +62,8 @@ export const MEMBERSHIP_MIXES: Readonly<Record<string, Mix>> = {
     isEarly: true,
   },
   /**
-   * This mix has no partitions or crashes. With four nodes and `expect: 3`, two separated pairs would each be a
-   * majority of three, and could bootstrap two meshes.
+   * Starts more fresh nodes than the `expect` option announces. This mix has no partitions or crashes: with four nodes
+   * and `expect: 3`, two separated pairs could each bootstrap a mesh.
    */
   crowd: {
     faults: ['loss', 'slow-links', 'clock-step'],
@@ -90,7 +90,10 @@ export const TASK_MIXES: Readonly<Record<string, Mix>> = {
     faults: ['join', 'leave', 'replace', 'restart', 'rolling-restart', 'worker-loss'],
     hasTasks: true,
   },
-  /** No node crashes, so a duplicate run is a violation unless an overloaded node was declared away. */
+  /**
+   * Overloads machines while nodes join and restart. A duplicate run needs an explanation other than slowness, such as
+   * a node that was declared unreachable.
+   */
   'task-busy': { faults: ['busy-machine', 'join', 'restart', 'rolling-restart'], hasTasks: true },
   /** Disk loss and rollback. An isolated node that loses its disk must not have acknowledged unreplicated changes. */
   'task-disks': {
@@ -172,7 +175,10 @@ export const MESH_MIXES: Readonly<Record<string, Mix>> = {
   'strict-audit': { ...AUDIT, hasStrict: true },
 }
 
-/** Even seeds draw a strict mix. Odd seeds draw any other mix that is possible with this many nodes. */
+/**
+ * Picks the fault mix for a seed, among those possible with this many nodes. Even seeds get a mix with strict tasks,
+ * and odd seeds get one without.
+ */
 export function drawMix(seed: number, nodes = Number.POSITIVE_INFINITY): string {
   const names = Object.entries(MESH_MIXES)
     .filter(([, { hasStrict = false, nodesMin = 0 }]) => hasStrict === (seed % 2 === 0) && nodesMin <= nodes)

@@ -128,7 +128,8 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
     'a child task that has failed is begun anew by the retry of its parent, not behind its steps',
     Children.prototype,
     'executeRetryRequest',
-    // If every retry started the child from scratch, its parent would retry until the simulation times out.
+    // Inject the bug in only half of the retries. Otherwise the child would never succeed, and its parent would retry
+    // until the simulation times out.
     (askAgain, { random }) =>
       function (this: unknown, ...args) {
         return random.float() < 0.5 && askAgain.apply(this, args)
@@ -275,7 +276,8 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
   combineMutants('never-refuted', 'whom somebody accuses is held for away, whatever it answers', 'gentle', [
     patched('withdraw', '', Suspicion.prototype, 'withdraw', () => () => false),
     patched('startedAt', '', Suspicion.prototype, 'startedAt', () => () => Number.POSITIVE_INFINITY),
-    // Make a refutation look outdated, so that it does not end the suspicion.
+    // A suspected node refutes the suspicion by gossiping that it is live. Make that message look outdated, so that it
+    // is ignored.
     patched('changed', '', Detector.prototype, 'changed', changed => {
       return function (this: unknown, ...args) {
         const [record] = args as [MemberRecord]

@@ -6,7 +6,10 @@
 import { MonotonicClock } from '../../src/lib/monotonic-clock.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 
-/** `running` is the process's clock, which stops during a suspension. `machine` keeps advancing. */
+/**
+ * Creates a node's clock from the process's clock (`running`), which stops during a suspension, and the `machine`
+ * clock, which does not.
+ */
 export function nodeClock(running: Clock, machine: Clock, skewMs: () => number): Clock {
   const wall = (): number => running.now() + skewMs()
   const time = new MonotonicClock({

@@ -43,13 +43,16 @@ export interface MeshPlan {
   readonly nodes: readonly NodePlan[]
   /** Replicas per range (R), if there are that many nodes. The write quorum follows from R and the member count. */
   readonly replicas: number
+  /** Whether each range has a single replica, as with a shared database. */
   readonly isKeptOnce?: boolean
   readonly profile: TimingProfile
   readonly conditions: LinkConditions
   readonly faults: readonly string[]
+  /** Whether faults must leave every running node connected to a majority. */
   readonly isGentle: boolean
   /** The planned faults, sorted by start time. */
   readonly strikes: readonly PlannedFault[]
+  /** Whether faults begin during the bootstrap instead of after it. */
   readonly isEarly: boolean
   /** Whether more fresh nodes start than `expect`. The bootstrap may then fail, but must not create two meshes. */
   readonly isCrowded: boolean
@@ -72,19 +75,26 @@ const SMALL_CHUNK_BYTES = 400
 /** Faults that block some links. Two of them together may leave a node without a majority. */
 const LINK_BLOCKING_FAULTS = ['one-way', 'flip-flop', 'clog']
 /**
- * From this mesh size, two disconnected nodes have three relays for indirect probes, which is enough even at maximum
- * packet loss. In smaller meshes, a gentle mix does not combine blocked links with packet loss.
+ * From this mesh size, two disconnected nodes can check each other's liveness through three relays, which is enough
+ * even at maximum packet loss. In smaller meshes, plans that must keep all nodes healthy never combine blocked links
+ * with packet loss.
  */
 const RELAY_SAFE_MESH_SIZE = 6
 /** Minimum gap between two disabling faults of one node. Without it, the node would rarely be up. */
 const FAULT_COOLDOWN_MS = 10_000
 /** Time after a fault within which every change reaches all replicas. */
 const REPLICATION_MS_MAX = 40_000
-/** Daylight saving simulations use many cron tasks, because each has only a few occurrences near the transition. */
+/**
+ * Maximum number of recurring tasks in daylight saving simulations. It is high, because each task has only a few
+ * occurrences near the transition.
+ */
 const DST_RECURRING_MAX = 30
 /** Choices for the mean time between two calls, across all clients. */
 const GAPS_MS = [150, 300, 600]
-/** Long simulations make fewer calls, because they focus on faults, and calls cost the most CPU time. */
+/**
+ * Choices for the mean time between two calls in long simulations. These make fewer calls, because calls cost the most
+ * CPU time.
+ */
 const LONG_GAPS_MS = [600, 2000, 4000]
 const RUSH_GAPS_MS = [40, 60]
 export const LONG_MINUTES = 3
@@ -109,8 +119,8 @@ const HARMLESS_FAULTS = [
 /** Fraction of the seeds with tasks that also run workflows. */
 const STEPS_SHARE = 0.5
 /**
- * Choices for the replica count, weighted towards the default of 3. With 2, both must acknowledge, so one may still be
- * lost.
+ * Choices for the replica count, weighted towards the default of 3. Even 2 tolerates a lost disk, because both replicas
+ * must acknowledge each write.
  */
 const REPLICAS = [2, 3, 3, 3, 5]
 
@@ -127,7 +137,8 @@ export function planMesh(options: PlanOptions): MeshPlan {
   const isWan = random.float() < 0.2
   const faults = mix.faults.filter(() => !mix.usesRandomSubset || random.float() < 0.4)
   const own = new SeededRandom(`mesh tasks ${options.seed}`)
-  // Separate streams, so that new draws leave the rest of a seed unchanged.
+  // Each part of the plan has its own random generator, so that adding a random choice to one part does not change the
+  // others.
   const shape = new SeededRandom(`mesh shape ${options.seed}`)
   const drawn = REPLICAS[below(shape, REPLICAS.length)] as number
   const replicas = mix.isKeptOnce === true ? 1 : drawn
@@ -174,7 +185,8 @@ export function planMesh(options: PlanOptions): MeshPlan {
               ? { hasSteps: true, hasSagas: true }
               : {}),
             ...(mix.hasStrict === true ? { hasStrict: true } : {}),
-            // Audited tasks are never removed, which the hourly comparison would report as a leak.
+            // Multi-hour simulations omit the audit workload. It never removes its tasks, which the hourly check would
+            // report as a leak.
             ...(mix.hasTiming !== true && options.minutes < SOAK_MINUTES ? { hasAudit: true } : {}),
             ...(mix.isAuditOnly === true
               ? { hasAudit: true, calls: [], hasSteps: false, hasSagas: false }

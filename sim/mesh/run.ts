@@ -27,7 +27,7 @@ export function runMesh(options: MeshRunOptions): Promise<MeshResult> {
   return runPlan(planMesh(options), options)
 }
 
-/** For scenarios: runs the given plan instead of one drawn from the seed. */
+/** Runs a mesh simulation and its checkers. The plan comes from a seed or from a scenario file. */
 export async function runPlan(
   plan: MeshPlan,
   options: Omit<MeshRunOptions, 'mix' | 'nodes'>,

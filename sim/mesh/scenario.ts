@@ -36,9 +36,11 @@ export interface Scenario {
   /** Whether each range has a single replica, as with a shared database. */
   readonly isKeptOnce?: boolean | undefined
   readonly chunkBytes?: number | undefined
+  /** Nodes that are killed at the end of the fault phase and never restarted. */
   readonly leftDead?: readonly number[] | undefined
   /** The initial wall-clock time in epoch ms, if the date matters. */
   readonly wallMs?: number | undefined
+  /** The faults to inject. */
   readonly strikes: readonly PlannedFault[]
   readonly tasks?: ScenarioTasks | undefined
   /** The name of the mutant with which this scenario must fail, if any. */

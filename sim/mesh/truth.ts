@@ -30,9 +30,12 @@ interface Health {
   healthySince: number | undefined
   isMisled: boolean
   downSince: number | undefined
-  /** When jammed links last left the node without a majority. */
+  /** When retransmission delays last separated the node from a majority of the nodes. */
   jammedAt?: number
-  /** Until when poor connectivity justifies alarms about the node. It is Infinity while the condition lasts. */
+  /**
+   * Until when the node's connectivity is so poor that others may rightly declare it unreachable. It is Infinity while
+   * the condition lasts.
+   */
   poorUntil?: number
 }
 
@@ -42,7 +45,10 @@ export class GroundTruth {
   readonly #health: Health[]
   readonly #windowMs: number
   readonly #latencyMsMax: number
-  /** The time until which each link counts as jammed. */
+  /**
+   * For each link, the time until which it counts as blocked by retransmissions. Keys are pairs of host names, such as
+   * `n0 n1`.
+   */
   readonly #jammedUntil = new Map<string, number>()
 
   /**

@@ -31,7 +31,10 @@ const EXPLAINED_MAX = 40
 const BACKLOG_MS_MAX = 63_000
 /** Time allowed for the last due tasks to run. */
 const FINAL_RUNS_MS = 32_000
-/** A run without progress for this long is stuck. The longest legitimate wait is a minute: before a clean-up, or after a crash. */
+/**
+ * A run without progress for this long counts as stuck. The engine may legitimately delay a run by up to a minute,
+ * after a cancellation or a crash.
+ */
 const STALL_MS = 75_000
 /** Runs that keep making progress without finishing are reported after this long. */
 const FINISH_MS_MAX = 600_000

@@ -8,8 +8,8 @@ import type { MeshHistory } from './history.ts'
 import { LONG_MINUTES, type MeshPlan } from './planner.ts'
 
 /**
- * Set well below the observed minimum. The slowest of sixty 30 s seeds with a 600 ms call gap made 98 calls and 100
- * attempts per minute.
+ * Minimum acknowledged calls per minute for a simulation to count. It is well below the lowest rate observed in sixty
+ * 30 s seeds with a 600 ms call gap: 98 calls and 100 attempts.
  */
 const CALLS_A_MINUTE_MIN = 20
 const ATTEMPTS_A_MINUTE_MIN = 20

@@ -31,7 +31,7 @@ const BOOTSTRAP_TIMEOUT_MS = 120_000
 const STOP_MS_MAX = 30_000
 /** How long to wait when more nodes start than `expect`. They need not agree, but get time to violate an invariant. */
 const CROWD_MS = 20_000
-/** A link is jammed if a frame takes longer than a call waits for its write quorum. */
+/** A frame that takes at least this long is recorded as congestion. A call waits equally long for its write quorum. */
 const JAM_MS = 5000
 
 interface WorldPorts {
@@ -54,8 +54,8 @@ export class MeshWorld {
   readonly #tasks: MeshTasks | undefined
   readonly #latestViews = new Map<number, MemberView>()
   /**
-   * An alarm is false if the member has been healthy for this long. It covers the longest suspicion timeout plus the
-   * gossip delay.
+   * Declaring a member unreachable is a false alarm if the member has been healthy for this long. The time covers the
+   * failure detector's longest timeout plus the gossip delay.
    */
   readonly windowMs: number
   /**
@@ -153,7 +153,7 @@ export class MeshWorld {
     await this.#runFaults(faultsMs)
     if (history.faults.length > 0) return
     this.#heal()
-    // A frame that entered a slow link before the recovery still blocks its connection.
+    // Wait for the frames that were sent while a link was slow, because they still block their connections.
     await clock.advanceTo(history.congestionPeriods.at(-1)?.to ?? 0)
     const met = await this.#runUntilAgreed()
     if (met)
@@ -297,7 +297,7 @@ export class MeshWorld {
     const before = new Map(latest?.stores.map(each => [each.store, each]))
     this.#latestViews.set(node.number, view)
     history.views.push({ at: history.now, node: node.number, view })
-    // A process loads its first view from disk, so that view raises no alarms.
+    // A process loads its first view from disk, so that view does not count as newly declaring any member unreachable.
     if (latest === undefined) return
     for (const { store, boot, state } of view.stores) {
       const about = this.#nodes.find(each => each.store === store && each.boot === boot)
@@ -345,7 +345,10 @@ export class MeshWorld {
     }
   }
 
-  /** The predicate is expensive, so it is evaluated only 20 times a second. */
+  /**
+   * Advances time until the predicate holds, and returns false if `limitMs` passes first. The predicate is expensive,
+   * so it is evaluated only every 50 ms.
+   */
   async #runUntil(predicate: () => boolean, limitMs: number): Promise<boolean> {
     const { clock } = this.#ports
     let nextAt = 0

@@ -121,8 +121,8 @@ export class ConnectionEnd implements Socket {
         this.timedOut(),
       )
     }
-    // Flush only after congestion. A sender cannot see that a partition has ended, and waits for its retransmission
-    // timer.
+    // Send the held frames as soon as a stall ends. After a partition, the sender instead waits for its retransmission
+    // timer, because it cannot see that the link is back.
     if (wasClogged && !isBlocked) this.#flush()
   }
 

@@ -94,7 +94,7 @@ export class Pipe {
     this.#waiting.clear()
   }
 
-  /** Returns false if the frame must be retransmitted. */
+  /** Puts a frame on the link and schedules its arrival. Returns false if the frame must be retransmitted. */
   #transmit(frame: Frame): boolean {
     const { link, other, host } = this.#end
     const { clock } = host.switch
@@ -147,7 +147,10 @@ export class Pipe {
     host.switch.onHeldUp?.(host, other.host, host.switch.clock.monotonic() - oldest.sentAt)
   }
 
-  /** `link` is the link's state at the time when the frame was sent. */
+  /**
+   * Delivers a frame to the receiver. A liveness frame may be delayed or duplicated according to `link`, the link's
+   * state when the frame was sent.
+   */
   #arrive({ plane, bytes }: Frame, link: LinkState): void {
     if (plane !== 'liveness') return this.#deliver(plane, bytes, () => this.#onConsumed(plane, bytes.length))
     const { clock } = this.#end.host.switch

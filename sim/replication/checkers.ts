@@ -220,7 +220,10 @@ function checkNoDuplicates(world: Cluster): string[] {
   return violations
 }
 
-/** An owner that activated without a quorum may not recognize a retried request, and may recreate a finished task. */
+/**
+ * Whether the task may legitimately have been created twice. An owner that activated without a quorum may not recognize
+ * a retried request.
+ */
 function mayBeCreatedTwice(world: Cluster, id: string): boolean {
   const { history } = world
   if (history.unsure === 0) return false

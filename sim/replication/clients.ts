@@ -41,7 +41,7 @@ export class Clients {
       agenda.after(100 + random.float() * (stormMs - 100), () => this.#makeRandomCall())
   }
 
-  /** Makes a call, first at `store` if given. Retries go to random members. */
+  /** Makes a call. The first attempt goes to the member `store`, if given, and retries go to random members. */
   call(kind: OpKind, id: string, store?: string, task: Partial<Task> = {}): Op {
     if (kind === 'create')
       return this.#schedule(id, { ...TASK_DEFAULTS, at: this.#world.wall, ...task }, store)

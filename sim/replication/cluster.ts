@@ -34,7 +34,8 @@ const PROTOCOL: ReplicationOptions = {
   askMs: 100,
   resendMs: 200,
   digestMs: 400,
-  // These intervals exceed the simulation's duration, because correctness must not depend on them.
+  // The periodic comparisons of idle replicas never run within a simulation, because correctness must not depend on
+  // them.
   digestIdleMs: 60_000,
   treeMs: 30 * 60_000,
   overdueMs: 700,
@@ -63,7 +64,7 @@ export class Cluster implements ProcessEnvironment {
     this.network = new LossyNetwork(this)
   }
 
-  /** With odd seeds, finished runs are pruned once all replicas have them. */
+  /** Whether finished runs are deleted once all replicas have them. Odd seeds enable this. */
   get prunes(): boolean {
     return this.options.seed % 2 === 1
   }
@@ -238,7 +239,10 @@ export class Cluster implements ProcessEnvironment {
     return isOpen(a.disk.store, b.disk.store) && isOpen(b.disk.store, a.disk.store)
   }
 
-  /** Passes the new view to the process. A member that is listed as unreachable refutes that first. */
+  /**
+   * Passes the new membership view to the process. If the view lists this member as unreachable, the member first marks
+   * itself as live again.
+   */
   #publishView(site: Site): void {
     const { process, table, disk } = site
     const own = table.members.get(disk.store)

@@ -62,12 +62,12 @@ interface EngineHost {
 }
 
 export interface Ownership {
-  /** When activation began. The owner must have every change that was acknowledged earlier. */
+  /** When the member began to take over the range. It must have every change that was acknowledged earlier. */
   readonly since: number
   readonly unsure: boolean
   /**
-   * The replica lists that the owner knew, each with a cutoff time. The owner may lack changes acknowledged under a
-   * list after its cutoff.
+   * The current and former replica sets of the range that the owner knew, each with a cutoff time. The owner may lack
+   * changes that a set acknowledged after its cutoff.
    */
   readonly lists: ReadonlyMap<string, number>
 }
@@ -122,8 +122,8 @@ export class Engine {
     draft.fired++
     const { everyMs, count } = payloadOf(draft.definition)
     draft.next = everyMs > 0 && draft.fired < count ? instant + everyMs : NEVER
-    // Occurrences are shared between versions of a task, so another writer's version may reach one that already has a
-    // run.
+    // The occurrence may already have a run from another member's version of the task. In that case, only advance the
+    // schedule.
     if (known !== undefined) {
       this.#update(range, draft, { times: true })
       return

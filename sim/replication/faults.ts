@@ -138,7 +138,10 @@ export class Faults {
     }
   }
 
-  /** Isolates one random pair of members after another, so that new replica lists succeed lists that they never saw. */
+  /**
+   * Repeatedly partitions a random pair of members from the rest. Ranges then move to replica sets that never learned
+   * of their predecessors.
+   */
   #rotatePartitions(times: number): void {
     const { network, agenda, random } = this.#world
     network.heal()

@@ -12,11 +12,11 @@ export interface InjectedBugs {
   merge?: typeof mergeRecords
   /** Forgets the generation numbers of dropped records. */
   forgetsLives?: boolean
-  /** Reuses the previous actor ID after a restart. */
+  /** Reuses the previous process's writer ID (actor) after a restart, so that two changes can get the same ID. */
   repeatsActor?: boolean
-  /** A rolled-back disk keeps its store id. */
+  /** Lets a disk that was restored from an old image keep its member ID. */
   keepsRolledBack?: boolean
-  /** Follow-ups are never relayed. */
+  /** Never delivers follow-up tasks from their parent's range to their own range. */
   relaysNothing?: boolean
   /** Computes the write quorum from the live members only. */
   countsLive?: boolean

@@ -31,8 +31,12 @@ export interface Start {
   /** When the member acquired the range. `unsure` is true if it activated without a quorum. */
   readonly actingSince: number
   readonly unsure: boolean
+  /** Whether the member owned the range when it started the run. */
   readonly fenced: boolean
-  /** The replica lists that the member knew when it acquired the range, each with its cutoff time (see process.ts). */
+  /**
+   * The range's replica sets that the member knew when it became the owner. Each maps to the time up to which the
+   * member must have that set's changes.
+   */
   readonly lists: ReadonlyMap<string, number>
 }
 
@@ -62,6 +66,7 @@ export class History {
   readonly faults: Fault[] = []
   /** Invariant violations detected while the simulation ran. */
   readonly violations: string[] = []
+  /** How often a member became an owner without reaching a quorum. */
   unsure = 0
   /** Follow-ups created by an owner that activated without a quorum. Another owner may also have created them. */
   readonly relayedUnsure = new Set<string>()

@@ -24,7 +24,7 @@ import { Reads } from './reads.ts'
 import { Records } from './records.ts'
 import type { MemberTable, SimView } from './view.ts'
 
-/** Maximum number of ranges with deferred changes. */
+/** Maximum number of ranges with deferred changes, which a replica has journaled but not yet applied to its records. */
 const DEFERRED_MAX = 3
 
 export interface Site {
@@ -61,11 +61,12 @@ export class Process implements ReplicaRecords, FollowUpHost {
   readonly isLazy = false
   readonly world: ProcessEnvironment
   readonly disk: Disk
-  /** The task records, excluding deferred changes. */
+  /** The task records, without the changes that are journaled but not yet applied. */
   readonly made: Records
   readonly replication: Replication
   readonly engine: Engine
   readonly reads: Reads
+  /** The ranges that this member owns. */
   readonly acting = new Map<number, Ownership>()
   readonly #skewMs: number
   readonly #commits: GroupCommitter
@@ -217,7 +218,10 @@ export class Process implements ReplicaRecords, FollowUpHost {
     this.#deferred.set(range, [...(this.#deferred.get(range) ?? []), batch])
   }
 
-  /** The limit is low, so that simulations also cover the case in which deferring is not possible. */
+  /**
+   * Whether a received change may be journaled now and applied later. The limit is low, so that simulations cover both
+   * cases.
+   */
   mayDefer(): boolean {
     return this.#deferred.size < DEFERRED_MAX
   }
@@ -353,7 +357,8 @@ export class Process implements ReplicaRecords, FollowUpHost {
     const replica = this.replication.replica(range)
     const since = replica?.round?.startedAt ?? this.world.agenda.now
     const lists = new Map([[this.listOf(range), Number.POSITIVE_INFINITY]])
-    // Include the replica lists that only the queried members know, because their responses must report those lists.
+    // Collect the range's former replica sets, including those known only to the peers that responded during the
+    // takeover. Their responses must have reported those sets.
     const asked = [...(replica?.round?.responses.keys() ?? [])]
     const others = asked.map(store => this.world.process(store)?.replication.replica(range))
     for (const { members, formerAt, retiredAt } of [...others, replica].flatMap(

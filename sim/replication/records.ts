@@ -19,7 +19,7 @@ export class Records {
   readonly #ranges: number
   readonly #flaws: InjectedBugs
   readonly #byRange = new Map<number, Map<string, TaskRecord>>()
-  /** Maps each executed request to the dot of its change. */
+  /** Maps each executed request to the ID of its change: the writer and sequence number. */
   readonly requests = new Map<string, Dot & { readonly range: number }>()
   /** Ranges in which another member re-executed a create request whose task this member has already dropped. */
   readonly recreatedRanges = new Set<number>()
@@ -102,8 +102,8 @@ export class Records {
     const other = this.decode(range, bytes)
     const { caller, requestNumber } = other.definition
     const key = requestKey(range, caller, requestNumber)
-    // The request log arrives with the last chunk. Register this request now, so that a retry is recognized before
-    // then.
+    // In a range copy, the deduplication log arrives last. Register the request that created this record now, so that
+    // an earlier retry is recognized too.
     const dot = other.dots.find(({ actor }) => actor === other.actor)
     if (dot !== undefined) this.#detectRecreation(key, other.id, { ...dot, range })
     if (dot !== undefined && !this.requests.has(key)) this.requests.set(key, { ...dot, range })
@@ -180,7 +180,10 @@ export class Records {
   }
 }
 
-/** The key includes the range, because a follow-up has the same request ID in its own range and in its parent's. */
+/**
+ * Returns a request's deduplication key. It includes the range, because a follow-up has the same request ID in its own
+ * range and in its parent's.
+ */
 export function requestKey(range: number, caller: string, n: number): string {
   return `${range} ${caller} ${n}`
 }

@@ -113,7 +113,7 @@ export class SimView implements ReplicationView {
 
   goneSince(store: string): number | undefined {
     const member = this.#byStore.get(store)
-    // A member that was removed from the roster has handed over all its ranges.
+    // A member that is no longer listed has handed over all its ranges, so treat it as gone since the beginning.
     if (member === undefined) return Number.NEGATIVE_INFINITY
     return member.state === 'gone' ? member.at : undefined
   }

@@ -32,7 +32,8 @@ export class World extends Cluster {
 export function worldOf(seed: number, mix?: Mix, flaws?: InjectedBugs): World {
   const random = new SeededRandom(`options ${seed}`)
   const stores = 3 + Math.floor(random.float() * 3)
-  // The opt-in mixes use two replicas, because a third would repair the losses that some mutants cause.
+  // The fault mixes that run only with `--mix` use two replicas, because a third would hide the data loss from some
+  // injected bugs.
   const isOptInMix = OPT_IN_MIXES.some(each => each === mix)
   const ranges = 2 ** (1 + Math.floor(random.float() * 2))
   return new World(

@@ -124,7 +124,7 @@ function states({ states: all, starts, now }: MeshHistory): Item[] {
   return [...byNode].flatMap(([node, own]) =>
     own.map(({ at, state }, index): Item => {
       const to = own[index + 1]?.at ?? now
-      // The boot is reported a moment after the process began.
+      // Search up to the end of this state, because a process reports its boot number shortly after it starts.
       const start =
         state === 'apart' || state === 'down'
           ? undefined

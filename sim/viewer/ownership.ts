@@ -21,7 +21,10 @@ interface OwnershipPlaces {
   readonly stopsAt: number
 }
 
-/** `ends` lists process exits, each of which implicitly releases all ranges of its node. */
+/**
+ * Converts range ownership changes to timeline items. `ends` lists process exits, each of which releases all ranges of
+ * its node.
+ */
 export function ownershipItems(
   acting: readonly OwnershipReport[],
   ends: readonly { readonly at: number; readonly node: number }[],

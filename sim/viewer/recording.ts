@@ -46,6 +46,7 @@ export interface Violation {
   readonly checker: string
   /** The first line of the message. */
   readonly text: string
+  /** The remaining lines of the message. */
   readonly more: string
   readonly task: string | undefined
   readonly ranges: readonly number[]

@@ -11,7 +11,10 @@ import type { AuditedTask, AuditHistory, Invocation, Origin } from './audit-hist
 import type { OneOffJob } from './jobs.ts'
 
 export const AUDIT_HANDLER = 'audit'
-/** Only every second node has this handler, so an isolated owner may find no worker before a deadline. */
+/**
+ * The name of a handler that only every second node registers. An isolated owner may then find no worker before a
+ * task's start deadline.
+ */
 export const SCARCE_HANDLER = 'audit-scarce'
 export const AUDIT_HANDLERS: readonly string[] = [AUDIT_HANDLER, SCARCE_HANDLER]
 

@@ -4,7 +4,7 @@ import type { Guarantee } from '../../../src/model/task/policy.ts'
 import type { RunView, TaskView } from '../../../src/model/task/views.ts'
 import type { Job, RecurringJob } from './jobs.ts'
 
-/** One transmission of a call. */
+/** The response to one transmission of a call. A retried call has several. */
 export interface Reply<T = unknown> {
   readonly sentAt: number
   readonly at: number
@@ -28,7 +28,10 @@ export interface Origin {
 }
 
 export interface Invocation {
-  /** Unique among all invocations and step results. The handler returns it as its result. */
+  /**
+   * A serial number that is unique among all invocations and step results. The handler returns it, so every result can
+   * be traced to its invocation.
+   */
   readonly ticket: number
   readonly at: number
   readonly node: number
@@ -38,7 +41,7 @@ export interface Invocation {
   readonly attempt: number
   readonly fence: string | undefined
   readonly guarantee: Guarantee
-  /** Undefined for the audited task itself. */
+  /** For a child task or follow-up, identifies its creator. Undefined for the top-level task. */
   readonly origin: Origin | undefined
   /** The results that `run.step()` and `run.all()` returned, by name. */
   readonly steps: Map<string, number>

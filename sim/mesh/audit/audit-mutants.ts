@@ -18,7 +18,10 @@ import { combineMutants, patched } from '../../mutants/patched.ts'
 
 const MIX = 'strict-audit'
 
-/** Selects changes. `update` is undefined for a creation. */
+/**
+ * Decides whether a mutant applies a change without committing it. `update` is undefined if the change creates the
+ * task.
+ */
 type Selector = (record: TaskRecord, update: Update | undefined) => boolean
 
 const ofRun =
@@ -101,7 +104,10 @@ export const AUDIT_MUTANTS: readonly Mutant[] = [
 function uncommittedWriteMutant(name: string, what: string, selects: Selector): Mutant {
   let catchingUp: { readonly intents: Intents; readonly replica: RangeReplica }
   const tenures = new WeakMap<object, typeof catchingUp>()
-  /** Each node leaks under a separate actor, so that no change number is used twice. */
+  /**
+   * An extra writer ID (actor) per node for its uncommitted changes, so that their sequence numbers do not collide with
+   * those of regular changes.
+   */
   const actors = new WeakMap<object, number>()
   const leak = (method: 'created' | 'updated'): Mutant =>
     patched(method, '', Drafts.prototype, method, propose => {

@@ -28,7 +28,7 @@ interface AuditOptions {
 const RETRY_WINDOW_MS = 40_000
 const RESEND_SHARE = 0.6
 const FINAL_READS = 2
-/** No simulation reaches this date. */
+/** A schedule that never becomes due, because no simulation reaches this date. */
 const YEARLY = { cron: '0 9 25 7 *', tz: 'UTC' }
 
 export class AuditWorkload {
@@ -161,7 +161,7 @@ export class AuditWorkload {
     return false
   }
 
-  /** Resolves with true if the run has ended. */
+  /** Requests the task's result and records it. Resolves with true if the run has ended. */
   async #readResult(task: AuditedTask, random: SeededRandom, wait: boolean): Promise<boolean> {
     const { value: run } = await this.#balancer.send(random, (client, signal) =>
       client.end(task.id, { wait, signal }),

@@ -39,7 +39,8 @@ export function drawJob(random: Random, hasStrict: boolean): Job {
     const kind = pickOf(random, ['pause', 'cancel', 'skip', 'trigger', 'trigger'] as const)
     return { kind, guarantee, afterMs: below(random, kind === 'trigger' ? 15_000 : 3000) }
   }
-  // An at-most-once handler never waits durably, so that a second invocation is always a violation.
+  // At-most-once jobs get no sleeps or child tasks, which would replay the handler. A second invocation is then always
+  // a violation.
   const mayWait = guarantee !== 'at-most-once'
   const hasSteps = chance(0.4)
   const hasDeadline = chance(0.25)
@@ -55,7 +56,8 @@ export function drawJob(random: Random, hasStrict: boolean): Job {
     children: mayWait && chance(0.3) ? guaranteeOf('exactly-once') : undefined,
     followUps: guaranteeOf('exactly-once', 'at-most-once'),
     startWithinMs: hasDeadline ? 2000 + below(random, 10_000) : undefined,
-    // A cancel releases the key, so a redelivery would rightly create a second task.
+    // Tasks with a deduplication key are never cancelled. A cancel releases the key, so a retried creation would
+    // legitimately create a second task.
     cancelAfterMs: !hasKey && chance(0.2) ? below(random, 15_000) : undefined,
   }
 }

@@ -19,7 +19,10 @@ export interface BalancerPorts {
 
 export type Request<T> = (client: BaseClient, signal: AbortSignal) => Promise<T>
 
-/** This exceeds the time that a node waits for replicas before it responds with NOT_DURABLE. */
+/**
+ * Timeout of one call. It exceeds the time that a node waits for replicas, so that NOT_DURABLE responses are still
+ * received.
+ */
 const TIMEOUT_MS = 7000
 
 export class LoadBalancer {

@@ -47,7 +47,8 @@ function* starts({ task, own }: Evidence): Iterable<string> {
   const cancelledAt = calls.find(({ method }) => method === 'cancel')?.sentAt ?? Number.POSITIVE_INFINITY
   for (const [taskId, all] of Map.groupBy(invocations.filter(isStrict), each => each.taskId)) {
     const first = all[0] as Invocation
-    // A repeated at-least-once parent creates its follow-up again once the id is forgotten.
+    // An at-least-once parent that runs again may recreate its follow-up after the deduplication window, so only starts
+    // within that window are checked.
     const mayRepeat = !isStrict(job) && own.length > 1
     const checked = all.filter(({ at }) => !mayRepeat || at < first.at + DEDUP_WINDOW_MS)
     const runs = Map.groupBy(checked, ({ runId }) => runId)
@@ -100,7 +101,10 @@ function hasCause({ job, calls }: AuditedTask, own: readonly Invocation[], end: 
   }
 }
 
-/** The follow-ups of a reported completion run. A strict run has no other follow-ups. */
+/**
+ * Checks that the follow-up tasks of the attempt that was reported as completed have started. For a strict run, no
+ * other attempt's follow-ups may start.
+ */
 function* followUps({ history, task, own, endsOf }: Evidence): Iterable<string> {
   const ends = endsOf(task.id)
   // An at-least-once completion is only known to be durable once result() has reported it.
@@ -117,7 +121,10 @@ function* followUps({ history, task, own, endsOf }: Evidence): Iterable<string> 
   }
 }
 
-/** A step of a strict run has one result. Only that result has children and follow-ups. A parent receives its children's results. */
+/**
+ * Checks that a step of a strict run returns the same result in every replay, and that only this result created tasks.
+ * Also checks that parents receive their children's real results.
+ */
 function* stepResults({ task, own, endsOf }: Evidence): Iterable<string> {
   const committed = new Map<string, number>()
   for (const [name, value] of own.flatMap(({ steps }) => [...steps])) {
@@ -143,7 +150,10 @@ function* stepResults({ task, own, endsOf }: Evidence): Iterable<string> {
       yield `${taskId} comes from the step result ${origin.ticket}, but the step returned ${drawn}`
 }
 
-/** An acknowledged trigger runs. One request makes one run of a strict task, and every retry names that run. */
+/**
+ * Checks that every acknowledged `trigger()` starts a run. For a strict task, all retries of the call must return the
+ * same single run.
+ */
 function* triggers({ history, task, own, endsOf }: Evidence): Iterable<string> {
   if (task.job.kind !== 'trigger') return
   const requests = task.calls.filter(({ method }) => method === 'trigger')
@@ -204,7 +214,7 @@ function isCancelled(task: AuditedTask): boolean {
   return acksOf(task, 'cancel').some(({ value }) => value === true)
 }
 
-/** Reports the first violation of each task. */
+/** Turns a rule into a checker that reports the first violation for each audited task. */
 function checkerOf(name: string, rule: Rule, kind?: FailureKind): MeshChecker {
   return {
     name,

@@ -49,8 +49,8 @@ export class Calendars {
   }
 
   /**
-   * Returns the shared occurrences before and after `instant`, if some run must happen between them. Returns undefined
-   * otherwise, or if either is outside the computed interval.
+   * Returns the nearest occurrences before and after `instant` on which all versions of the time zone data agree.
+   * Returns undefined if either is missing, or if some version has no occurrence between them.
    */
   enclosingShared(instant: number): readonly [number, number] | undefined {
     const before = this.#shared.findLast(at => at < instant)

@@ -25,8 +25,8 @@ import {
 import { formatTimeline, guaranteeOf } from './task-log.ts'
 
 /**
- * With one replica, a cancellation can be acknowledged while the run is in transit to another node. The abort follows
- * it.
+ * Extra time in which a cancelled run may still start if ranges have only one replica. The cancellation can then be
+ * acknowledged while the run is in transit to another node.
  */
 const DISPATCH_TRANSIT_MS = 300
 

@@ -6,7 +6,7 @@ import type { MeshPlan } from '../planner.ts'
 
 export interface MeshChecker {
   readonly name: string
-  /** A failure is a safety violation unless `kind` says otherwise. */
+  /** Calls `fail` for each violation in the history. `kind` defaults to `safety`. */
   check(history: MeshHistory, plan: MeshPlan, fail: (text: string, kind?: FailureKind) => void): void
 }
 

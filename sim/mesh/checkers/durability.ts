@@ -237,15 +237,18 @@ function lostFollowUp(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTas
   return `${taskLog.id} follows ${last.runId}, which completed at ${seconds(last.endedAt as number)}, and was not carried out`
 }
 
-/** Users can see that the run completed, so no fault excuses the loss of its follow-ups. */
+/**
+ * Whether users were reliably informed that the run completed. If so, no fault excuses the loss of its follow-up tasks.
+ */
 function isCommitted({ accepted, pastRuns = [] }: TaskHistory, { story: taskLog, runId }: Attempt): boolean {
   if (pastRuns.some(({ id, state }) => id === runId && state === 'completed')) return true
-  // The event of an at-least-once run may precede its replication.
+  // A completion event proves nothing for an at-least-once run, because the event may be emitted before the outcome is
+  // replicated.
   if (guaranteeOf(taskLog as MeshTaskLog) === 'at-least-once') return false
   return accepted.some(each => each.runId === runId && each.state === 'completed')
 }
 
-/** The handler returned, but the mesh may never have recorded the completion. */
+/** Whether the mesh may never have recorded the attempt's completion, although its handler returned. */
 function mayBeUncommitted(history: MeshHistory, tasks: TaskHistory, last: Attempt): boolean {
   // Cancelling or replacing the task ends its run, whatever the handler reports afterwards.
   const isChanged = (last.story as MeshTaskLog).ops.some(
@@ -264,13 +267,16 @@ function mayBeUncommitted(history: MeshHistory, tasks: TaskHistory, last: Attemp
       tasks.accepted.some(({ runId }) => runId === last.runId) ||
       (tasks.pastRuns ?? []).some(({ id }) => id === last.runId)
     )
-  // A run whose completion was lost is not repeated if it has ended otherwise, was withdrawn, or is too late.
+  // A run whose completion was lost normally runs again. It does not if it has another recorded outcome, its task was
+  // changed, or its misfire policy skips it.
   const isListed = tasks.pastRuns?.some(({ id }) => id === last.runId) === true
   if ((isListed || wasWithdrawn(last) || mayBeSkipped(last)) && mayHaveLostOutcome(history, last)) return true
   return isLostManualRun(history, tasks, last)
 }
 
-/** The outcome may have been lost with a process or a disk, or delayed on its way from another node's worker to the owner. */
+/**
+ * Whether the attempt's outcome may have been lost with a process or disk, or delayed on its way to the task's owner.
+ */
 function mayHaveLostOutcome(history: MeshHistory, attempt: Attempt): boolean {
   const { client, story: taskLog, receivedAt, endedAt = 0 } = attempt
   const owners = ownersOf(history, rangeOf(taskLog.id, RANGES), receivedAt - FORWARDING_MS_MAX, receivedAt)
@@ -283,7 +289,7 @@ function mayHaveLostOutcome(history: MeshHistory, attempt: Attempt): boolean {
   return died || isDelayed || mayBeLostWithDisk(history, attempt)
 }
 
-/** A later call has cancelled, replaced or paused the definition that the attempt executed. */
+/** Whether a later call cancelled, replaced or paused the task definition that the attempt executed. */
 function wasWithdrawn({ story: taskLog, version }: Attempt): boolean {
   const later = taskLog.ops
     .slice(version === undefined ? 1 : taskLog.ops.indexOf(version) + 1)

@@ -47,7 +47,10 @@ export const TASK_CHECKERS: readonly MeshChecker[] = [
   limits,
 ]
 
-/** Returns all checkers. An alarm about a member is false if the member has been healthy for `windowMs`. */
+/**
+ * Returns all checkers. Declaring a member unreachable counts as a false alarm if the member has been healthy for
+ * `windowMs`.
+ */
 export function meshCheckers(windowMs: number): MeshChecker[] {
   const ofMembership = [singleBootstrap, boots, viewIds, falseAlarm(windowMs), oneView, noLeakedTimers]
   return [...ofMembership, ...TASK_CHECKERS]

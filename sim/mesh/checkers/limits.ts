@@ -7,14 +7,14 @@ import type { MeshHistory } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { findLeaks } from './hourly-growth.ts'
 
-/** An idle node has about five timers, whatever the size of the mesh. */
+/** Maximum number of timers on an idle node. About five is normal, whatever the size of the mesh. */
 const TIMERS_MAX = 25
 /** Allowed growth of the timer count over half a minute. Leaking one timer every three seconds exceeds it. */
 const GROWTH_MAX = 10
 const RUNNING_MAX = 100
 /**
- * After a crash, the interrupted runs and up to 100 possibly started runs stay queued for up to a minute
- * (src/engine/runs/crash-recovery.ts).
+ * Maximum number of queued runs on an idle node. After a crash, the interrupted runs and up to 100 possibly started
+ * runs stay queued for up to a minute (src/engine/runs/crash-recovery.ts).
  */
 const QUEUED_MAX = RUNNING_MAX + 100
 /** Time that a node may take to notice free disk space. It polls once per second. */

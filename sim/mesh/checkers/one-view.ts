@@ -25,7 +25,7 @@ export const oneView: MeshChecker = {
       latest.set(node, view)
       if (before === undefined || at < restsAt || at > history.endedAt) continue
       const change = worstChange(before, view)
-      // A node that is away for long enough becomes gone without any further event.
+      // The change from `away` to `gone` is allowed, because it is caused by a timeout alone.
       if (change !== undefined && change !== 'gone') {
         fail(
           `node ${node} saw another view at ${seconds(at)}, though nothing had happened for a while`,

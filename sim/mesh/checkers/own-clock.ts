@@ -6,8 +6,8 @@
 import type { MeshHistory } from '../history.ts'
 
 /**
- * Returns when true time catches up with the highest reading of a fast clock in such a mesh, or -Infinity if no clock
- * was fast.
+ * Returns when true time reaches the highest reading of any clock that ran ahead while the mesh had fewer than three
+ * nodes. Returns -Infinity if there was no such clock.
  */
 export function clockCaughtUpAt({ tasks, starts, endedAt }: MeshHistory): number {
   const times = tasks?.skews.flatMap(({ at, ms }, i) => {

@@ -1,4 +1,7 @@
-/** A run fails as poison only if its handler was invoked, and only after two nodes died or became unreachable while the run was open. */
+/**
+ * Checks runs that failed as poison, meaning that they are suspected of crashing their process. That is allowed only if
+ * the handler was invoked, and two nodes died or became unreachable while the run was unfinished.
+ */
 
 import type { RunView } from '../../../src/model/task/views.ts'
 import { FLOW_HANDLERS } from '../flow/flow-handlers.ts'

@@ -96,7 +96,7 @@ function findMissedOccurrence(
   const { policy, madeAtWall } = op.spec as NonNullable<typeof op.spec>
   const { kind, max } = policy.misfire
   const calendars = new Calendars(tasks, schedule, madeAtWall, tasks.wallOffset + until)
-  // The number of earlier runs depends on the calendars of the owners.
+  // With `max`, the last expected occurrence is unknown if the nodes' time zone data disagree, so skip the check.
   if (schedule.max !== undefined && !calendars.allAgree) return undefined
   const all = calendars.instants
   const ran = new Set<number>()
@@ -161,7 +161,7 @@ function reachedBefore(
   return Math.max(...shown, ...before.map(({ instant }) => instant))
 }
 
-/** For an occurrence on which the hosts' time zone data disagree, whether no alternative ran although one had to. */
+/** Whether an occurrence ran at none of its possible times. It has several if the nodes' time zone data disagree. */
 function areAllAlternativesMissing(
   history: MeshHistory,
   tasks: TaskHistory,

@@ -76,8 +76,8 @@ export const pastRuns: MeshChecker = {
 }
 
 /**
- * Removes the generation from a run ID. A handler receives this form if the owner did not yet know that the task ID had
- * been used before.
+ * Removes the task's generation from a run ID: `a~2@1000` becomes `a@1000`. A handler receives the short form if the
+ * owner did not yet know that the task ID had been used before.
  */
 function withoutGeneration(run: string): string {
   return run.replace(/~\d+@/, '@')

@@ -109,7 +109,7 @@ function findRepeatedStep(history: MeshHistory, entries: readonly WorkflowInvoca
         : `gave ${value}, and ${before.note.value} at ${seconds(before.note.at)}`
       return `step ${key} ${what} by the attempt of ${seconds(entry.at)} on n${entry.node}`
     }
-    // Attempts can overlap, so only results from before the next attempt's start are binding for it.
+    // Attempts can overlap, so the next attempt must only reproduce step results from before its start.
     const next = entries[at + 1]
     for (const known of entries.slice(0, at + 1).flatMap(bindingResults))
       if (next !== undefined && known.note.at < next.at && !given.has(known.note.key))
@@ -118,7 +118,10 @@ function findRepeatedStep(history: MeshHistory, entries: readonly WorkflowInvoca
   return undefined
 }
 
-/** Returns an invocation's binding results: those of steps that it executed, and those followed by another step. */
+/**
+ * Returns the step results that later replays must reproduce: those of steps that this invocation executed, and those
+ * followed by another step.
+ */
 function bindingResults(entry: WorkflowInvocation): StepObservation[] {
   const last = entry.notes.findLastIndex(({ kind }) => kind === 'begins' || kind === 'restarts')
   const isStep = ({ key }: StepEvent): boolean =>
@@ -209,7 +212,8 @@ export function checkMessageDelivery(
       const isEarlier = op.answers.some(({ at, code }) => code === 'done' && at < message.op.sentAt)
       if (earlier.name !== name || !isEarlier || mayBeUnordered(op, message.op)) continue
       const position = values.indexOf(earlier.value)
-      // A wait that has lost its race consumes a message without returning it.
+      // A missing message is allowed if it was awaited in a race, because the losing wait consumes its message without
+      // returning it.
       if (position > index || (position < 0 && !name.startsWith(RACE_PREFIX)))
         return `received ${name} ${value} ahead of ${earlier.value}, which was acknowledged first`
     }

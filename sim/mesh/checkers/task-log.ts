@@ -62,12 +62,16 @@ export function finalStateOf(
   return finalState ?? 'nothing'
 }
 
-/** Two owners may have executed the two changes without knowing of each other. One change wins, and the responses do not show which. */
+/**
+ * Whether two different owners may have executed the two calls independently. One change then wins the merge, and the
+ * responses do not show which.
+ */
 function mayBeConcurrent(history: MeshHistory, op: MeshOp, before: MeshOp | undefined): boolean {
   const mayBeSplit = ({ sentAt, ackAt = history.endedAt }: MeshOp): boolean =>
     mayHaveSplitBrain(history, sentAt, ackAt + SLOW_RESPONSE_MS)
   if (before === undefined || !mayBeSplit(op)) return false
-  // The earlier change reached every replica, so only a temporary owner without the record can have missed it.
+  // If no fault affected the earlier call, it reached every replica. Only a temporary owner without the record can then
+  // have missed it, and that owner responds with `created`.
   return mayBeSplit(before) || op.outcome === 'created'
 }
 
@@ -131,8 +135,8 @@ export function guaranteeOf({ ops, parent }: MeshTaskLog): string {
 const WAIT_MS_MAX = 30_000
 
 /**
- * A wait that began at `since` may have been timed by a clock that was ahead and has been set back. The wait then lasts until the
- * clock reaches that time again, which is after the end of the simulation.
+ * Whether a wait that began at `since` may outlast the simulation. That happens if its deadline came from a clock that
+ * was ahead and was later set back.
  */
 export function waitsForClock({ tasks, endedAt }: MeshHistory, since: number): boolean {
   return (tasks?.skews ?? []).some(({ ms }, index) => {

@@ -19,7 +19,7 @@ interface FaultParameters {
   readonly nodes: readonly number[]
   /** For a link fault, the nodes on the other side. */
   readonly others?: readonly number[]
-  /** The strength, in the fault's own unit. */
+  /** A fault-specific parameter, such as the packet loss rate or the clock offset in ms. */
   readonly amount?: number
 }
 
@@ -33,7 +33,7 @@ interface PlanContext {
   readonly random: Random
   /** Number of nodes in the mesh. */
   readonly size: number
-  /** Whether every running node must stay healthy (see truth.ts). */
+  /** Whether the fault must leave every running node connected to a majority (see truth.ts). */
   readonly isGentle: boolean
   /** Whether the mesh runs tasks, in which case clock steps stay small. */
   readonly hasTasks: boolean

@@ -11,7 +11,8 @@ export const leave: MeshFault = {
   meanMs: 90_000,
   disablesNodes: true,
   removesMember: true,
-  // The planner guarantees that a majority of the original members remains.
+  // The planner may remove all but a majority of the original members. Skip this fault if that majority would be too
+  // small.
   plan: ({ random, size }) =>
     Math.floor(size / 2) + 1 < REMAINING_NODES_MIN
       ? undefined

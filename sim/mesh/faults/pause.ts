@@ -6,7 +6,7 @@
 import { below } from '../../seeded-random.ts'
 import { type MeshFault, randomDuration } from './fault.ts'
 
-/** Maximum time from wake-up until the network is available. */
+/** Maximum time that a suspended machine needs to reconnect to the network after it wakes up. */
 const NETWORK_MS_MAX = 12_000
 
 export const pause: MeshFault = {
@@ -15,7 +15,8 @@ export const pause: MeshFault = {
   disablesNodes: true,
   plan({ random, size, isGentle }) {
     const shape = { nodes: [below(random, size)], lastsMs: randomDuration(random, 200, 30_000) }
-    // Derive these values from the duration's fractional part, so that the seed's random sequence is unchanged.
+    // The duration's fractional part serves as a random number here. Drawing another one would change the faults of
+    // existing seeds.
     const [isSuspended, share] = [shape.lastsMs % 1 < 0.5, (shape.lastsMs * 2) % 1]
     return isGentle || !isSuspended ? shape : { ...shape, amount: share * share * NETWORK_MS_MAX }
   },

@@ -48,7 +48,8 @@ export class FlowHistory {
   }
 
   /**
-   * IDs of the unfinished `paced` tasks. While a run waits for a permit, only its owner's record shows that it is due.
+   * IDs of the unfinished tasks of the rate-limited handler. Their replicas may differ, because only the owner's record
+   * shows that a run is due while it waits for a permit.
    */
   get waiting(): ReadonlySet<string> {
     const done = new Set(this.entries.filter(({ isCompleted }) => isCompleted).map(({ taskId }) => taskId))

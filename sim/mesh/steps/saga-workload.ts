@@ -31,7 +31,10 @@ export class SagaWorkload {
     this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#begin() })
   }
 
-  /** Whether a batch is unfinished, or a trip has a booking that is not compensated yet. */
+  /**
+   * Whether any saga is unfinished: a `batch` workflow has not returned, or a `trip` workflow has a step that is not
+   * compensated yet.
+   */
   get isPending(): boolean {
     const { history } = this.#ports
     return history.sagas.some(({ story: taskLog, saga }) => {

@@ -173,7 +173,9 @@ class ScriptRunner {
 
 const CHILD_RETRY = { kind: 'fixed', base: 300, max: 50 } as const
 
-/** A strict run has strict children. */
+/**
+ * Returns the guarantee for a run's child tasks: exactly-once if the parent is strict, which its fencing token shows.
+ */
 export function childGuarantee({ fence }: Pick<Run, 'fence'>): Guarantee {
   return fence === undefined ? 'at-least-once' : 'exactly-once'
 }

@@ -108,8 +108,8 @@ export interface Batch {
   /** The child tasks. The first `fails` attempts of each throw after completing their step. */
   readonly items: ReadonlyArray<{ readonly ms: number; readonly fails: number }>
   /**
-   * `itself` uses automatic retries. Otherwise the batch has one attempt, and a user retries the parent or its failed
-   * children.
+   * How the batch recovers from failures. `itself` uses automatic retries. Otherwise it has one attempt, and a user
+   * retries the parent or its failed children.
    */
   readonly retried: 'itself' | 'parent' | 'child'
   /** If positive, the first attempt fails after this time, possibly while children are running. */

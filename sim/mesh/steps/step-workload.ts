@@ -22,7 +22,7 @@ export interface WorkloadPorts {
   readonly hasStrict: boolean
 }
 
-/** In a strict mix, every second task is exactly-once. */
+/** Returns the guarantee of the nth task. If strict tasks are enabled, every second task is exactly-once. */
 export function guaranteeAt({ hasStrict }: WorkloadPorts, serial: number): Guarantee {
   return hasStrict && serial % 2 === 0 ? 'exactly-once' : 'at-least-once'
 }

@@ -67,7 +67,9 @@ interface ClientPorts {
   readonly now: () => number
 }
 
-/** The shipped client in a simulated process. `end` reports the loss of the session to the client. */
+/**
+ * Creates the real library client in a simulated process. Call `end` to notify the client that its session was lost.
+ */
 export function createLibraryClient(
   { channel, process: { clock }, random, now }: ClientPorts,
   options: Pick<BaseClientOptions, 'worker' | 'handlers' | 'limits'>,
@@ -83,7 +85,7 @@ export function createLibraryClient(
         defer: callback => clock.defer(callback),
         setTimer: (ms, callback) => clock.setTimer(ms, callback),
       },
-      // Only a graceful close uses the thread.
+      // The client needs its engine thread only to close gracefully, which never happens here.
       thread: undefined as never,
       died,
     },

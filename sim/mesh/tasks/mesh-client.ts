@@ -59,6 +59,7 @@ interface Request {
   readonly call: CallRequest | undefined
   /** Whether this is a duplicate of an acknowledged request. */
   readonly isRepeat: boolean
+  /** Number of transmissions so far. */
   sending: number
 }
 
@@ -76,7 +77,7 @@ export class MeshClient {
   /** Whether nodes forward this client's calls. Otherwise, the client must find the owner itself. */
   readonly #isRouted: boolean
   #nextNumber = 0
-  /** Cached result of `#watermark()`. */
+  /** The lowest request number without a final response, or undefined if it must be recomputed. */
   #cachedWatermark: number | undefined
   /** Set when the simulation ends, to stop all retries. */
   isOver = false
@@ -313,7 +314,10 @@ export class MeshClient {
     this.#ports.clock.setTimer(waitMs * (0.5 + this.#randomOf(request).float()), () => this.#send(request))
   }
 
-  /** Each task has its own stream, so that an extra retry does not change the calls about other tasks. */
+  /**
+   * Returns the random generator for the request's task. Each task has its own, so that an extra retry does not change
+   * the calls for other tasks.
+   */
   #randomOf({ items }: Request): Random {
     return streamOf(this.#ports.random, items[0]?.op.target ?? '')
   }

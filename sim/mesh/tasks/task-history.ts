@@ -46,6 +46,7 @@ export interface HourlySample {
 }
 
 export class TaskHistory {
+  /** The log of each task, by task ID. */
   readonly stories = new Map<string, MeshTaskLog>()
   /** Worker connections that were lost while the engine was running. */
   readonly workerLosses: { readonly at: number; readonly node: number }[] = []
@@ -74,7 +75,10 @@ export class TaskHistory {
   convergedAt: number | undefined
   /** The ranges that had not converged in time, with the reasons. */
   unconvergedRanges: ReadonlyMap<number, string> = new Map()
-  /** In rush mixes, the ranges that did not converge in time while calls continued. */
+  /**
+   * The ranges whose replicas did not converge in time under continuing load, with the reasons. Only high-load
+   * simulations check this.
+   */
   laggingRanges: ReadonlyMap<number, string> = new Map()
   /** Two resource samples per node, taken some time apart after the mesh became idle. */
   readonly gauges: NodeSample[] = []
@@ -96,7 +100,9 @@ export class TaskHistory {
     return wall - this.wallOffset
   }
 
-  /** Returns when the skew at index `at` was superseded, or undefined if it never was. */
+  /**
+   * Returns when the clock offset `skews[at]` was replaced by that node's next offset, or undefined if it never was.
+   */
   skewEnd(at: number): number | undefined {
     const node = this.skews[at]?.node
     return this.skews.find((each, i) => i > at && each.node === node)?.at

@@ -195,7 +195,7 @@ function* dependencyViolations(
       const completions = timingHistory
         .invocationsOf(awaited)
         .filter(({ completedAt }) => completedAt <= run.at)
-      // Only one completion of a strict run counts.
+      // Count the completions of the dependency. A strict run counts once, even if several of its attempts returned.
       const count = new Set(completions.map(each => (each.fence === undefined ? each : each.run))).size
       if (count > i) continue
       const reason = count === 0 ? undefined : reasonForTwoOwners(history, runs.slice(0, i + 1), from)
@@ -238,7 +238,10 @@ function* duplicateViolations(history: MeshHistory, entries: readonly TimedInvoc
   }
 }
 
-/** The attempts of a strict occurrence belong to one run, and no attempt is claimed after that run's completion was reported. */
+/**
+ * Checks that all attempts of a strict task's occurrence belong to one run, have distinct fencing tokens, and start
+ * before that run is reported as completed.
+ */
 function* strictViolations(history: MeshHistory, entries: readonly TimedInvocation[]): Iterable<string> {
   if (entries.length < 2 || entries[0]?.fence === undefined) return
   const last = latestAttempt(entries)
@@ -257,7 +260,10 @@ function latestAttempt(entries: readonly TimedInvocation[]): TimedInvocation {
   return entries.reduce((best, each) => ((each.fence ?? '') >= (best.fence ?? '') ? each : best))
 }
 
-/** Why the task of these entries may have had two independent owners. Always undefined for a strict task. */
+/**
+ * Returns the fault that may have given the task two independent owners during these invocations, if any. A strict task
+ * never qualifies.
+ */
 function reasonForTwoOwners(
   history: MeshHistory,
   entries: readonly TimedInvocation[],

@@ -23,7 +23,7 @@ export interface TimedInvocation {
   /** The run's scheduled time in epoch ms. */
   readonly instant: number
   readonly isBackfill: boolean
-  /** Only attempts of strict tasks have a fence. */
+  /** The attempt's fencing token, or undefined for an at-least-once task. */
   readonly fence: string | undefined
   readonly node: number
   readonly at: number
@@ -64,11 +64,11 @@ export interface DependentTask {
   to: number
 }
 
-/** An exactly-once task, `release`, that waits for an exactly-once one-shot, `check`. */
+/** The IDs of two exactly-once tasks. The task `release` may run only after the one-off task `check` has completed. */
 export interface Gate {
   readonly check: string
   readonly release: string
-  /** The response to the cancellation of the check. */
+  /** Whether `cancel()` succeeded for the `check` task. Undefined until the response arrives. */
   isCancelled?: boolean
 }
 

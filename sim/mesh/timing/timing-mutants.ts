@@ -93,7 +93,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
   ),
 ]
 
-/** Only a mesh with several nodes can expose this mutant. */
+/** An injected bug that confirms a freeze before all nodes have responded. Exposing it needs several nodes. */
 export const UNCONFIRMED_FREEZE: Mutant = patched(
   'silence-as-consent',
   'a freeze is confirmed though a node has not answered',
@@ -107,7 +107,10 @@ export const UNCONFIRMED_FREEZE: Mutant = patched(
   'timing-partition',
 )
 
-/** Exposing this mutant needs a partition that isolates the owner of a running strict task. */
+/**
+ * An injected bug that starts dependent tasks before a strict completion is committed. Exposing it needs a partition
+ * that isolates the task's owner.
+ */
 export const UNCOMMITTED_COMPLETION: Mutant = patched(
   'when-before-commit',
   'a strict completion triggers its `when` tasks even if the completion is never committed',
@@ -117,7 +120,8 @@ export const UNCOMMITTED_COMPLETION: Mutant = patched(
     function (this: unknown, ...args) {
       const [run, marks, write] = args as [{ record: LiveRecord }, Uint8Array[], () => void]
       if (!isAwaited(this, run.record) || !('instant' in run)) return writeWith.apply(this, args)
-      // Marks that belong to an at-least-once task are written directly, outside the proposal.
+      // Disguise the task as at-least-once, so that its completion markers are written immediately, without waiting for
+      // the commit.
       const record = {
         ...run.record,
         tenure: undefined,

@@ -27,10 +27,13 @@ interface WorkloadPorts {
 const HOUR_MS = 3_600_000
 const SKIPPED_EVERY_MS = 2000
 const GUARANTEES = ['at-least-once', 'exactly-once'] as const
-/** Number of concurrent users of `when`. Each runs its dependent task `ROUNDS` times. */
+/** Number of concurrent simulated users who create tasks that depend on other tasks (the `when` option). */
 const WAITERS = 3
 const ROUNDS = 3
-/** Number of `check` tasks per round. With several, a partition is likely to isolate the owner of one. */
+/**
+ * Number of pairs of a task and its dependent per round. With several, a partition is likely to isolate the owner of
+ * one.
+ */
 const GATES = 5
 const CHECK_MS = 4000
 
@@ -195,7 +198,8 @@ export class TimingWorkload {
       }))
       await user.callUntilSuccess(client => client.schedule(releases))
       seen.gates.push(...gates)
-      // A repeated call could create a check again after that check has ended.
+      // The `check` tasks are scheduled without retries, because a retried call could recreate a task that has already
+      // ended.
       const checks = gates.map(({ check }) => ({
         ...user.task(check, 'exactly-once'),
         payload: { ms: CHECK_MS },

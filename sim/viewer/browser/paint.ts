@@ -21,7 +21,7 @@ const DIMMED_ALPHA = 0.13
 const CONTEXT_ALPHA = 0.75
 const COLUMN_PX = 3
 const LABEL_PX_MIN = 34
-/** Minimum height of a strip that matches the search. */
+/** Minimum height of a range's ownership bar if it matches the search. */
 const STRIP_PX_FOUND = 3
 /** Above this many items per pixel, runs are drawn as a histogram. */
 const HISTOGRAM_THRESHOLD = 0.5
@@ -91,7 +91,7 @@ function paintPoint(
   isTakeover: boolean,
 ): void {
   if (isTakeover) {
-    // Extend the tick beyond the strip, which may be only one pixel high.
+    // Extend the takeover marker beyond the range's ownership bar, which may be only one pixel high.
     context.fillRect(x - 1, y - 2, 2, Math.max(row.trackPx, 1) + 4)
     return
   }

@@ -8,7 +8,7 @@ export interface PlacedRow {
   readonly items: RowItems
   readonly y: number
   readonly height: number
-  /** The height of one track. */
+  /** The height of one track. A row puts overlapping items on separate tracks. */
   readonly trackPx: number
   /** Number of tracks shown. Additional tracks wrap around and overlap them. */
   readonly trackCount: number

@@ -36,7 +36,7 @@ export function termsOf(query: string, { lanes, items }: Recording): Term[] {
   })
 }
 
-/** The rank of each item. */
+/** Ranks each item for a search: 2 for a match, 1 for context of a match, and 0 otherwise. */
 export function ranksOf(terms: readonly Term[], { items }: Recording, withContext: boolean): Uint8Array {
   const ranks = new Uint8Array(items.length)
   for (const [index, item] of items.entries())
