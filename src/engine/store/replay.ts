@@ -69,7 +69,10 @@ export interface BlobReader {
    * anything. `hasGap` means that an earlier blob was skipped.
    */
   apply(blob: Blob, actor: number, hasGap: boolean): Promise<number>
-  /** The IDs of tasks that have a change but no record to apply it to, and were not finished or recreated later. */
+  /**
+   * The tasks that have a change but no record to apply it to, and were not finished or recreated later. An entry is a
+   * task ID. In a mesh, it is `<range> <id>`, and only this member's own changes are tracked.
+   */
   readonly missingRecords: ReadonlySet<string>
   /** The time of the latest replayed change in epoch ms, or 0 if there was none. */
   readonly changedAt: number

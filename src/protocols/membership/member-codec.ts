@@ -1,4 +1,4 @@
-/** Wire formats for a full member record (a few hundred bytes) and for a gossip update (20 to 50 bytes). */
+/** Wire formats for a full member record (a few hundred bytes) and for a state update (20 to 50 bytes). */
 
 import {
   ascii,

@@ -34,7 +34,7 @@ export interface ReplicationOptions {
    * members may be starting too. This wait does not apply once another owner has been seen.
    */
   readonly unsureAfterStartMs: number
-  /** Retry interval for unanswered queries. A shorter interval recovers faster from loss but sends more messages. */
+  /** Base retry interval for unanswered queries. A shorter one recovers faster from loss but sends more messages. */
   readonly askMs: number
   /** Unconfirmed changes are sent again after this time. */
   readonly resendMs: number
