@@ -187,7 +187,8 @@ async function admitToken(
     proofs.some(proof => constantTimeEqual(proofOf(each, 'joiner', transcript), proof)),
   )
   if (key === undefined) throw new AdmissionRejected('token unknown', false)
-  const reason = await context.useToken(claim)
+  // If the redemption cannot be stored, for example on a full disk, the peer tries again later.
+  const reason = await context.useToken(claim).catch((): RejectionReason => 'not ready')
   if (reason !== undefined) throw new AdmissionRejected(reason, false)
   messages.write({ type: 'secrets', proof: proofOf(key, 'issuer', transcript), secrets: keys.secrets })
   return { kind: 'token taken' }

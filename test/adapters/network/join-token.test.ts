@@ -83,3 +83,14 @@ test('a token that an older version marked as used is rejected', async () => {
   await used.load(NOW)
   expect(await join(used, 'joiner')).toMatchObject({ kind: 'refused', reason: 'token used' })
 })
+
+test('a join is rejected as temporary while the issuer cannot store the used token', async () => {
+  let isFull = true
+  const save = async (): Promise<void> => {
+    if (isFull) throw new Error('The disk is full.')
+  }
+  const used = new UsedTokens({ load: async () => [], save })
+  expect(await join(used, 'joiner')).toMatchObject({ kind: 'refused', reason: 'not ready' })
+  isFull = false
+  expect(await join(used, 'joiner')).toEqual({ kind: 'secrets', secrets: keys.secrets })
+})

@@ -295,10 +295,20 @@ export class DatabaseNetwork implements Network {
   async #receive(): Promise<void> {
     while (this.#events !== undefined) {
       try {
-        for (const message of await this.#table.receive()) this.#onMessage(message)
+        for (const message of await this.#table.receive()) this.#handleOrReset(message)
       } catch {
         await sleep(REAL_TIME, RETRY_MS)
       }
+    }
+  }
+
+  /** If an event handler throws, the rest of the message is lost. The reset makes that loss visible to both nodes. */
+  #handleOrReset(message: Message): void {
+    try {
+      this.#onMessage(message)
+    } catch {
+      const connection = this.#byMailbox.get(message.from)
+      if (connection !== undefined) this.#closeConnection(connection, 'reset')
     }
   }
 

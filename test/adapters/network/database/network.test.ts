@@ -2,7 +2,12 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import type { Message, MessageTable } from '../../../../src/adapters/network/database/messages.ts'
+import {
+  CHANNELS,
+  encodeMessage,
+  type Message,
+  type MessageTable,
+} from '../../../../src/adapters/network/database/messages.ts'
 import { DatabaseNetwork } from '../../../../src/adapters/network/database/network.ts'
 import { SystemRandom } from '../../../../src/adapters/system/system-random.ts'
 import type { NetworkEvents } from '../../../../src/ports/network.ts'
@@ -67,4 +72,37 @@ test('stop() flushes the last message even while an earlier send is in flight', 
   await sleep(50)
   expect(heard).toEqual(['I am here', 'and I stop'])
   await there.stop()
+})
+
+test('a frame handler that throws resets its connection, and other peers lose no frames', async () => {
+  const frames = [{ channel: CHANNELS.indexOf('liveness'), frame: Uint8Array.of(1) }]
+  const batch = ['b', 'c'].flatMap(from =>
+    [
+      encodeMessage({ kind: 'hello', connection: 1, node: from, address: `database:${from}` }),
+      encodeMessage({ kind: 'data', connection: 1, number: 1, taken: CHANNELS.map(() => 0), frames }),
+    ].map(bytes => ({ from, bytes })),
+  )
+  const table = new Tables().table('a')
+  const handled = Promise.withResolvers<void>()
+  const receive = async (): Promise<readonly Message[]> => {
+    if (batch.length > 0) return batch.splice(0)
+    handled.resolve()
+    return table.receive()
+  }
+  const network = new DatabaseNetwork(
+    { table: { ...table, receive }, random: new SystemRandom() },
+    { self: 'a', address: 'database:a' },
+  )
+  const events: string[] = []
+  await network.start({
+    ...{ connected: () => undefined, dialFailed: () => undefined, drained: () => undefined },
+    disconnected: (peer, why) => events.push(`${peer} ${why}`),
+    frame: peer => {
+      events.push(`${peer} frame`)
+      if (peer === 'b') throw new Error('The handler failed.')
+    },
+  })
+  await handled.promise
+  await network.stop()
+  expect(events).toEqual(['b frame', 'b reset', 'c frame'])
 })
