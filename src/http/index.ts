@@ -16,7 +16,7 @@ import type { RunView } from '../model/task/views.ts'
 import { HttpClient } from './client.ts'
 import { PROGRAM_ORIGIN } from './contract.ts'
 import type { ErrorBody } from './schemas/shared.ts'
-import { pause } from './transport.ts'
+import { generateRequestId, pause } from './transport.ts'
 
 export type { CallOptions, ChangeOptions, Task } from '../api/types.ts'
 export { CarillonError, type ErrorCode, isCarillonError } from '../errors.ts'
@@ -147,7 +147,7 @@ class HttpCalls extends HttpClient {
   /** Resends the whole list if any task had a transient error. The request ID deduplicates the tasks that succeeded. */
   async #scheduleWithRetries(
     tasks: readonly TaskOptions[],
-    { signal, requestId = crypto.randomUUID() }: ChangeOptions,
+    { signal, requestId = generateRequestId() }: ChangeOptions,
   ): Promise<ReadonlyArray<ScheduledBody | ErrorBody>> {
     const until = Date.now() + this.#repeatMs
     for (let pauseMs = 200; ; pauseMs *= 2) {

@@ -128,7 +128,7 @@ export class Transport {
     for (const [each, { madeAt }] of this.#unresolvedWrites)
       if (now - madeAt > KEY_REUSE_MS) this.#unresolvedWrites.delete(each)
     const autoKey = this.#unresolvedWrites.get(fingerprint) ?? {
-      requestId: `${AUTO_KEY_PREFIX}${crypto.randomUUID()}`,
+      requestId: generateRequestId(),
       madeAt: now,
     }
     this.#unresolvedWrites.delete(fingerprint)
@@ -231,6 +231,11 @@ export class Transport {
       }
     return parseResponse<T>(url, status, text, acceptStatus)
   }
+}
+
+/** The prefix shows the node that this client generated the key and serialised the body. */
+export function generateRequestId(): string {
+  return `${AUTO_KEY_PREFIX}${crypto.randomUUID()}`
 }
 
 function parseResponse<T>(
