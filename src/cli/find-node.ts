@@ -17,7 +17,9 @@ import { CliError, EXIT, usageError } from './arguments.ts'
 import { type CommandContext, unreadableFileError } from './context.ts'
 import type { RemoteNode } from './remote.ts'
 
-const DEFAULT_DATA_DIR = './carillon-data'
+/** The default HTTP address of `carillon up`. */
+export const DEFAULT_HTTP_ADDRESS = '127.0.0.1:7410'
+export const DEFAULT_DATA_DIR = './carillon-data'
 const TIMEOUT_MS = 30_000
 /** A node that opened its data directory less than this long ago may still be starting its HTTP API. */
 const API_STARTUP_MS = 10_000

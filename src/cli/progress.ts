@@ -19,23 +19,31 @@ export async function waitForEnd(
   id: string,
   maxMs: number,
 ): Promise<number> {
-  const until = context.now + maxMs
-  for (;;) {
-    const left = until - context.now
-    const run = await node.endWithin(id, Math.max(0, Math.min(left, LONG_POLL_MS)))
-    if (run !== null) {
-      await printOutcome(context, run)
-      return run.state === 'completed' ? EXIT.done : EXIT.failed
-    }
+  const run = await pollForEnd(context, node, id, context.now + maxMs)
+  if (run === null) {
+    context.warn(
+      `carillon: ${id} did not finish within ${formatDuration(maxMs)}. It has not been cancelled. Check its progress with ${context.withConnectionFlags(`\`carillon show ${id}\``)}.`,
+    )
+    return EXIT.failed
+  }
+  await printOutcome(context, run)
+  return run.state === 'completed' ? EXIT.done : EXIT.failed
+}
+
+/** Returns the finished run, or null if the run has not finished by the time `until`. */
+export async function pollForEnd(
+  context: CommandContext,
+  node: RemoteNode,
+  id: string,
+  until: number,
+): Promise<RunView | null> {
+  do {
+    const run = await node.endWithin(id, Math.max(0, Math.min(until - context.now, LONG_POLL_MS)))
+    if (run !== null) return run
     // Avoid a busy loop if the node returns from the long poll early.
     await context.world.sleep(POLL_PAUSE_MS)
-    if (context.now >= until) {
-      context.warn(
-        `carillon: ${id} did not finish within ${formatDuration(maxMs)}. It has not been cancelled. Check its progress with ${context.withConnectionFlags(`\`carillon show ${id}\``)}.`,
-      )
-      return EXIT.failed
-    }
-  }
+  } while (context.now < until)
+  return null
 }
 
 /** Returns `--wait-max` in milliseconds. */

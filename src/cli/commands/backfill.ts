@@ -7,7 +7,7 @@ import { EXIT, omitUndefined, pluralize, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { parseEndTimeArg, parseTimeArg } from '../instants.ts'
-import { outcomeText, paintState, waitMaxOf } from '../progress.ts'
+import { outcomeText, paintState, pollForEnd, waitMaxOf } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
 import { formatDuration, wallText } from '../texts.ts'
 import { warnIfFrozen } from './freeze.ts'
@@ -16,8 +16,6 @@ type Occurrences = BackfillView['instants']
 
 /** The maximum number of lines to print. A longer list is shortened in the middle. */
 const SHOWN_MAX = 40
-const LONG_POLL_MS = 20_000
-const POLL_PAUSE_MS = 50
 
 export async function backfill(context: CommandContext, [id = '']: readonly string[]): Promise<number> {
   const { flags, now } = context
@@ -111,21 +109,16 @@ async function waitForAll(
   let exit: number = EXIT.done
   for (const { at, id, state } of instants) {
     if (state === 'completed') continue
-    for (;;) {
-      const run = await node.endWithin(id, Math.max(0, Math.min(until - context.now, LONG_POLL_MS)))
-      if (run !== null) {
-        if (run.state !== 'completed') exit = EXIT.failed
-        const line = `${wallText(at, zone)}  ${paintState(context, run.state)}  ${outcomeText(run, 100)}`
-        await (context.json ? context.printJson(run) : context.print(line.trimEnd()))
-        break
-      }
-      await context.world.sleep(POLL_PAUSE_MS)
-      if (context.now < until) continue
+    const run = await pollForEnd(context, node, id, until)
+    if (run === null) {
       context.warn(
         `carillon: The backfill did not finish within ${formatDuration(maxMs)}. It continues in the background.`,
       )
       return EXIT.failed
     }
+    if (run.state !== 'completed') exit = EXIT.failed
+    const line = `${wallText(at, zone)}  ${paintState(context, run.state)}  ${outcomeText(run, 100)}`
+    await (context.json ? context.printJson(run) : context.print(line.trimEnd()))
   }
   return exit
 }

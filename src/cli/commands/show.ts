@@ -156,7 +156,7 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
     ['created', `${relativeText(task.createdAt, now)} (${wallText(task.createdAt, zone)})`],
   ]
   const lines = rows
-    .filter(([title, text]) => text !== '' && (title !== '' || text !== ''))
+    .filter(([, text]) => text !== '')
     .map(([title, text]) => `${context.paint('dim', title.padEnd(12))}${text}`)
   if (task.open.length === 0) return lines
   return [...lines, '', context.paint('bold', 'unfinished runs'), ...runLines(context, task.open)]

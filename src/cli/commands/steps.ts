@@ -162,7 +162,7 @@ export function stepLabel({ kind, name }: Pick<StepView, 'kind' | 'name'>): stri
 function stateOf({ state, kind, unasked }: StepView): string {
   if (unasked === true) return 'unused'
   if (state === 'waiting') return kind === 'step' ? 'retrying' : 'waiting'
-  return state === 'completed' ? 'done' : state === 'cancelled' ? 'cancelled' : state
+  return state === 'completed' ? 'done' : state
 }
 
 function whenText({ now, zone }: CommandContext, { endedAt, until = null, ms }: StepView): string {

@@ -13,12 +13,11 @@ import { redact } from '../../lib/redact.ts'
 import { CliError, EXIT, usageError } from '../arguments.ts'
 import { type CommandContext, unreadableFileError } from '../context.ts'
 import type { Flag, Flags } from '../flags.ts'
-import { checkUpFlags } from '../up/up-settings.ts'
+import { checkUpFlags, GRACE_MS } from '../up/up-settings.ts'
 
 const UNIT_DIRECTORY = '/etc/systemd/system'
 const INSTALLER_FLAGS: readonly Flag[] = ['--name', '--user', '--writable', '--to', '--print', '--force']
 const KEYS_CREDENTIAL = 'encryption-keys'
-const GRACE_MS = 10_000
 /** Extra shutdown time after the grace period. Shell commands get 5 s to exit, and replication gets another 5 s. */
 const SHUTDOWN_MARGIN_S = 20
 

@@ -3,14 +3,11 @@
 import { printable } from '../../lib/text.ts'
 import { EXIT } from '../arguments.ts'
 import { type CommandContext, type Style, toCliFailure } from '../context.ts'
-import { dataDirOf, findNode, slotsOf } from '../find-node.ts'
+import { DEFAULT_HTTP_ADDRESS, dataDirOf, findNode, slotsOf } from '../find-node.ts'
 import { checkDataDirectory } from './data-checks.ts'
 import { type Finding, failure, unknown } from './finding.ts'
 import { checkDisk, checkEnvironment, checkSystemClock, port } from './machine-checks.ts'
 import { checkClockSkew, checkPeers, checkStuckRuns, checkWorkload } from './node-checks.ts'
-
-/** The default HTTP address of `carillon up`. */
-const DEFAULT_HTTP_ADDRESS = '127.0.0.1:7410'
 
 export async function doctor(context: CommandContext): Promise<number> {
   const { flags } = context

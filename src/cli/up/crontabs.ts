@@ -28,11 +28,11 @@ import {
   type LoadedCrontab,
   readCrontab,
 } from '../crontab/read-crontab.ts'
+import { DEFAULT_DATA_DIR } from '../find-node.ts'
 import { formatDuration, relativeText, wallText } from '../texts.ts'
 import type { UpReport } from './up-report.ts'
 
 const NEXT_SHOWN_MAX = 20
-const DATA_DIR = 'carillon-data'
 
 export interface CrontabSettings {
   readonly report: UpReport
@@ -120,7 +120,7 @@ function keepExistingTasks(
     commands.map(({ command }) => command),
   )
   report.name(commands)
-  const place = dataDir === undefined || dataDir === DATA_DIR ? '' : ` --data ${shellQuote(dataDir)}`
+  const place = dataDir === undefined || dataDir === DEFAULT_DATA_DIR ? '' : ` --data ${shellQuote(dataDir)}`
   report.warn(
     `The tasks from ${file} were not updated. To apply the change anyway, run \`${command}${place}\`. Cause: ${why}`,
   )

@@ -131,8 +131,7 @@ export class UpReport {
           : 'accepting new tasks again'
       case 'member': {
         if (this.#options.quiet && event.state === 'live') return undefined
-        const line = `node ${nodeText(event)} is ${event.state}${event.addresses.length === 0 ? '' : `, at ${event.addresses.join(', ')}`}`
-        return line
+        return `node ${nodeText(event)} is ${event.state}${event.addresses.length === 0 ? '' : `, at ${event.addresses.join(', ')}`}`
       }
       case 'changed':
         // Calls made with the node's own token come from the local operator and are not printed.

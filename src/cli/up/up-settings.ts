@@ -9,7 +9,7 @@ import type { Handlers, LimitOptions, NamedLimits } from '../../api/types.ts'
 import { omitUndefined, usageError } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { type CrontabChoices, labelsOf, machineOf } from '../crontab/read-crontab.ts'
-import { dataDirOf } from '../find-node.ts'
+import { DEFAULT_HTTP_ADDRESS, dataDirOf } from '../find-node.ts'
 import type { Flags } from '../flags.ts'
 import { type CrontabSettings, readCrontabsAtStart, type StartCrontab } from './crontabs.ts'
 import { loadHandlers } from './handlers-file.ts'
@@ -17,14 +17,13 @@ import { isLocalOnly, meshOptions } from './mesh-options.ts'
 import type { UpLog } from './up-log.ts'
 import { UpReport } from './up-report.ts'
 
-const DEFAULT_HTTP_ADDRESS = '127.0.0.1:7410'
 const EXAMPLE_MONITOR_ADDRESS = '0.0.0.0:7411'
 /**
  * With `--join local`, several nodes share a host, so each uses a free port. Commands find a node through its data
  * directory.
  */
 const LOCAL_HTTP = '127.0.0.1:0'
-const GRACE_MS = 10_000
+export const GRACE_MS = 10_000
 
 export interface Settings extends CrontabSettings {
   readonly node: CreateNodeOptions<Handlers>
