@@ -45,7 +45,7 @@ const VIEWS: readonly {
     view: 'schedule',
     title: 'Schedule',
     within: 'tasks',
-    show: ({ id, query }) => <TaskForm key={`${id} ${query.like}`} id={id} like={query.like} />,
+    show: ({ id }) => <TaskForm key={id} id={id} />,
   },
   { view: 'forecast', title: 'Forecast', show: () => <ForecastPage /> },
   { view: 'runs', title: 'Runs', show: place => <Runs place={place} /> },

@@ -29,33 +29,32 @@ import { goTo } from './use-route.ts'
 
 const PREVIEW_COUNT = 8
 
-/** Edits the task `id`, or creates a task if `id` is undefined. `like` is the ID of a task to copy. */
-export function TaskForm({ id, like }: { id: string | undefined; like: string | undefined }): JSX.Element {
+/** Edits the task `id`, or creates a task if `id` is undefined. */
+export function TaskForm({ id }: { id: string | undefined }): JSX.Element {
   const mesh = useMesh()
-  const from = id ?? like
   const { value, error, again } = useLoaded(
-    `form ${from}`,
+    `form ${id}`,
     async signal => {
       const [status, task] = await Promise.all([
         mesh.calls.status({ signal }),
-        from === undefined ? null : mesh.calls.task(from, { signal }),
+        id === undefined ? null : mesh.calls.task(id, { signal }),
         refreshCalendars(mesh.calls),
       ])
       return { handlers: status.handlers, task }
     },
     LOAD_ONCE,
   )
-  if (value === undefined || (from !== undefined && value.task === null))
+  if (value === undefined || (id !== undefined && value.task === null))
     return (
       <main>
-        <h1>{from ?? 'New task'}</h1>
+        <h1>{id ?? 'New task'}</h1>
         <ErrorBanner error={error} again={again} />
         {value !== undefined && <p class="soft nothing">This task does not exist or has finished.</p>}
       </main>
     )
   const { task, handlers } = value
-  const first = task === null ? emptyDraft() : { ...draftOf(task), ...(id === undefined ? { id: '' } : {}) }
-  return <Form task={id === undefined ? undefined : (task ?? undefined)} first={first} handlers={handlers} />
+  const first = task === null ? emptyDraft() : draftOf(task)
+  return <Form task={task ?? undefined} first={first} handlers={handlers} />
 }
 
 interface FormParts {

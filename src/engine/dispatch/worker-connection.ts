@@ -19,13 +19,12 @@ import {
   areNames,
   areRegistrations,
   type ClientRegistration,
-  isCount,
   type Resume,
   readAttemptReport,
   writeReconciliation,
   writeResume,
 } from '../../model/wire/attempt-reconciliation.ts'
-import { ITEMS_MAX, MESSAGE } from '../../model/wire/frame.ts'
+import { ITEMS_MAX, isCount, MESSAGE } from '../../model/wire/frame.ts'
 import { STEPS_MESSAGE_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,

@@ -7,6 +7,7 @@
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import type { OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
+import { cloneOutcome } from '../dispatch/attempt-reports.ts'
 import type { LiveRun } from './live-run.ts'
 
 interface HeldOutcomesParts {
@@ -47,10 +48,7 @@ export class HeldOutcomes {
   /** Holds the outcome if ownership of the run's range is uncertain. Otherwise, returns false. */
   hold(run: LiveRun, outcome: OutcomeMessage): boolean {
     if (!this.#parts.isInDoubt(run.record.range)) return false
-    // Copy the bytes, because the message buffer is valid only for this turn.
-    const followUps = outcome.followUps.map(each => each.slice())
-    const copy = { ...outcome, body: outcome.body.slice(), followUps }
-    this.#held.set(run, { attempt: run.attempt, outcome: copy })
+    this.#held.set(run, { attempt: run.attempt, outcome: cloneOutcome(outcome) })
     this.#earliestTimer.fireBy(this.#parts.clock.monotonic() + POLL_INTERVAL_MS)
     return true
   }

@@ -5,7 +5,7 @@
  */
 
 import { CarillonError } from '../../errors.ts'
-import { CorruptBytes } from '../../lib/bytes.ts'
+import { CorruptBytes, hexOf } from '../../lib/bytes.ts'
 import { parseChecksummedJson, toChecksummedJson } from '../../lib/checksum.ts'
 import { RANGES_MAX } from '../../lib/hash.ts'
 import { Actors, START_ID_BYTES } from '../../model/task/versions.ts'
@@ -90,7 +90,7 @@ export async function startIdentity(
   const replicated = options.replicated === true
   if (known?.mesh === true && !replicated) throw meshStoreError()
   const renew = options.renew || (await store.get(RENEWAL_KEY)) !== undefined
-  const id = known === undefined || renew ? hex(random.bytes(STORE_ID_BYTES)) : known.store
+  const id = known === undefined || renew ? hexOf(random.bytes(STORE_ID_BYTES)) : known.store
   const meta: Meta = {
     format: FORMAT,
     store: id,
@@ -192,7 +192,7 @@ function startIdsOf(actors: ReadonlyMap<string, number>): Actors {
 }
 
 export function actorName(actor: Pick<Actor, 'store' | 'boot' | 'startId'>): string {
-  return `${hex(actor.store)}/${actor.boot}/${hex(actor.startId)}`
+  return `${hexOf(actor.store)}/${actor.boot}/${hexOf(actor.startId)}`
 }
 
 export function encodeMeta(meta: Meta): Uint8Array {
@@ -257,10 +257,6 @@ async function readActors(store: Store): Promise<Map<string, number>> {
   } finally {
     await cursor.close()
   }
-}
-
-function hex(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('hex')
 }
 
 function unhex(text: string): Uint8Array {

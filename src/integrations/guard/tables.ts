@@ -14,6 +14,7 @@ import { parseDuration } from '../../model/task/schedule/duration.ts'
 import {
   ignorePoolErrors,
   isMySql,
+  isPool,
   isSync,
   isWithinTransaction,
   type Pool,
@@ -189,8 +190,7 @@ class Database {
 
   constructor(given: Pool | SyncDatabase) {
     const db = toPromiseApi(given)
-    const { getConnection, totalCount } = (db ?? {}) as { getConnection?: unknown; totalCount?: unknown }
-    if (!isSync(db) && typeof getConnection !== 'function' && typeof totalCount !== 'number')
+    if (!isSync(db) && !isPool(db))
       throw invalid('db', typeof db, 'a pool of pg, mysql2 or mariadb, or a SQLite database')
     this.#db = db
     this.#kind = isSync(db) ? 'sqlite' : isMySql(db) ? 'mysql' : 'postgres'

@@ -30,7 +30,7 @@ const DEFAULTS: TaskDefaults = {
   now: () => Date.now(),
 }
 const TASKS_MAX = 1000
-/** Maximum JSON length of a row. It is chosen to fit MySQL's statement size limit of 16 MiB. */
+/** Maximum JSON length of a row. ASCII text of this length fits a MySQL packet of 16 MiB, but other text may not. */
 const CHARACTERS_MAX = 8_000_000
 
 /**

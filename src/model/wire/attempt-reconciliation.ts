@@ -5,7 +5,7 @@
  */
 
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
-import { JSON_BYTES_MAX, MESSAGE, parseJson } from './frame.ts'
+import { isCount, JSON_BYTES_MAX, MESSAGE, parseJson } from './frame.ts'
 
 /**
  * Registers a client whose attempts keep running if their engine is lost. The client sends this in its hello, and its
@@ -112,8 +112,4 @@ export function areRegistrations(registrations: unknown): registrations is reado
 
 export function areNames(names: unknown): boolean {
   return Array.isArray(names) && names.every(name => typeof name === 'string')
-}
-
-export function isCount(n: unknown): boolean {
-  return Number.isSafeInteger(n) && (n as number) >= 0
 }

@@ -206,3 +206,8 @@ export function parseJson(text: string): unknown {
     throw new CorruptBytes('what should be JSON is not', { cause })
   }
 }
+
+/** Whether a decoded value is a non-negative safe integer. */
+export function isCount(value: unknown): value is number {
+  return Number.isSafeInteger(value) && (value as number) >= 0
+}

@@ -5,6 +5,7 @@
  */
 
 import { type Bound, isBound } from '../task/limits.ts'
+import { isCount } from './frame.ts'
 
 /** Identifies the limit of a handler or of one of its tenants. The tenant '' stands for runs without a tenant. */
 export interface LimitKey {
@@ -88,7 +89,6 @@ export interface PermitsResponse {
 
 const PERMITS_MAX = 100_000
 
-const isCount = (value: unknown): boolean => Number.isSafeInteger(value) && (value as number) >= 0
 const isKey = ({ handler, tenant }: Partial<LimitKey>): boolean =>
   typeof handler === 'string' && (tenant === undefined || typeof tenant === 'string')
 

@@ -12,6 +12,7 @@
  */
 
 import { CorruptBytes } from '../../lib/bytes.ts'
+import { isCount } from './frame.ts'
 
 export const SETTING_NAMES = [
   'access-keys',
@@ -174,8 +175,4 @@ function isSerializedEntry(entry: unknown): entry is SerializedEntry {
 
 export function isEntryName(name: unknown): name is string {
   return typeof name === 'string' && name.length > 0 && name.length <= ENTRY_NAME_MAX
-}
-
-function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0
 }

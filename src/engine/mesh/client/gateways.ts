@@ -184,10 +184,6 @@ class AddressBook {
       this.#entries.set(address, { isConfigured: true, failedAt: 0, why: undefined })
   }
 
-  has(address: string): boolean {
-    return this.#entries.has(address)
-  }
-
   /** Replaces the discovered addresses with the gateway's current list. Configured addresses stay. */
   setDiscovered(addresses: readonly string[]): void {
     const discovered = new Set(

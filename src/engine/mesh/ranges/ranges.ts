@@ -217,8 +217,8 @@ export class Ranges {
       firstNumber: Math.floor(random.float() * 0x7fff_ffff),
       states,
       withRecords,
-      // A bootstrap member that already has data is treated like any other member.
       durable: this.#parts.durable,
+      // A bootstrap member that already has data is treated like any other member.
       isFounder: isFounder && states.size === 0 && withRecords.size === 0,
     })
     const epochs = new EpochService(

@@ -20,6 +20,7 @@ import {
 } from '../../../lib/layout.ts'
 import { copyOutcome, type OutcomeMessage, readOutcome } from '../../../model/wire/worker-protocol.ts'
 import { CHANGE_BYTES_MAX } from '../../../protocols/replication/change-batch.ts'
+import { cloneOutcome } from '../../dispatch/attempt-reports.ts'
 import { decodeNotes, encodeNotes } from '../../store/history/attempt-notes.ts'
 
 const text = utf8(CHANGE_BYTES_MAX)
@@ -67,8 +68,5 @@ export function decodeReport(bytes: Uint8Array): Report {
 export function cloneEvent(event: AttemptEvent): AttemptEvent {
   if (event.kind === 'steps') return { kind: 'steps', bytes: new Uint8Array(event.bytes) }
   if (event.kind !== 'outcome') return event
-  const { body, followUps } = event.outcome
-  if (body.length === 0 && followUps.length === 0) return event
-  const copies = { body: new Uint8Array(body), followUps: followUps.map(each => new Uint8Array(each)) }
-  return { kind: 'outcome', outcome: { ...event.outcome, ...copies } }
+  return { kind: 'outcome', outcome: cloneOutcome(event.outcome) }
 }

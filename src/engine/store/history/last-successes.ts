@@ -177,7 +177,10 @@ export class LastSuccesses {
   }
 }
 
-/** Keeps the later success, with the durations of both. The order of the arguments does not matter. */
+/**
+ * Keeps the later success, with the durations of both. The order of the arguments does not matter. Merging an older
+ * success twice repeats its durations, which only affects the estimate of a typical duration.
+ */
 function mergeSuccesses(a: Success | undefined, b: Success): Success {
   if (a === undefined || a.life < b.life) return b
   if (a.life > b.life) return a

@@ -178,10 +178,6 @@ class CassandraEntries implements SlotEntries<Change> {
     return this.#read(() => this.#entries.page(range, max))
   }
 
-  ended(): Promise<void> {
-    return this.#entries.settled()
-  }
-
   #read<T>(read: () => Promise<FencedRead<T[]>>): Promise<T[]> {
     return this.#holding.read(async () => (await read()) ?? { mark: NO_MARK, found: [] })
   }

@@ -8,7 +8,7 @@
 
 import { CarillonError } from '../../../../errors.ts'
 import type { CursorOptions, Space } from '../../../../ports/store.ts'
-import { keyAfter } from '../database-store.ts'
+import { keyAfter, UNBOUNDED } from '../database-store.ts'
 import type {
   Area,
   Entry,
@@ -37,7 +37,6 @@ const LIMITS: Limits = { valueBytes: 128 * 1024, parts: 16 * GROUP, bytes: 1024 
 const PAGE_MAX = 256
 /** How long free space is cached. A node that is low on space checks it on every call. */
 const SPACE_CACHE_MS = 2000
-const UNBOUNDED: Space = { freeBytes: Number.POSITIVE_INFINITY, totalBytes: Number.POSITIVE_INFINITY }
 
 const RANGE = { key: 1, end: 2, limit: 3, revision: 4, order: 5, keysOnly: 8 }
 const DESCENDING = 2

@@ -110,11 +110,6 @@ export interface RecordDriver extends Records {
    */
   page(slot: number, area: Area, range: Required<CursorOptions>, max: number): Promise<Entry[]>
 
-  /**
-   * Calls `wake` when a message may have arrived, and returns an unsubscribe function. Drivers without this method are
-   * polled more often.
-   */
-  watchMessages?(slot: number, wake: () => void): () => void
   /** Returns the free space, for databases with a quota. */
   space?(): Promise<Space>
   /** Disconnects. In-flight calls may reject. */

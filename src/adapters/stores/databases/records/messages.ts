@@ -18,8 +18,6 @@ import type { MailboxSlots } from './slots.ts'
 const AREA = 'messages'
 /** Maximum chunks per read. */
 const READ_MAX = 200
-/** The fallback poll interval for drivers with push notifications. */
-const FALLBACK_POLL_MS = 1000
 
 export class RecordMessages implements Mailbox {
   readonly #driver: RecordDriver
@@ -32,9 +30,7 @@ export class RecordMessages implements Mailbox {
   readonly #partialBatches = new Map<string, { readonly batch: string; readonly chunks: Uint8Array[] }>()
   #deliveredKeys: Uint8Array[] = []
   readonly #poll = new PollBackoff()
-  /** Whether there may be unread messages. */
-  #isWoken = true
-  readonly #unwatch: (() => void) | undefined
+  #mayHaveUnread = true
   #isClosed = false
 
   private constructor(
@@ -49,10 +45,6 @@ export class RecordMessages implements Mailbox {
     this.#boxes = boxes
     // A holder that has lost its slot reads slot 0, which never receives messages.
     this.#slot = boxes.get(box) ?? 0
-    this.#unwatch = driver.watchMessages?.(this.#slot, () => {
-      this.#isWoken = true
-      this.#poll.wake()
-    })
   }
 
   static async open(
@@ -86,7 +78,7 @@ export class RecordMessages implements Mailbox {
     await Promise.all(sent)
     // Poll quickly, because a response is likely to follow.
     this.#poll.reset()
-    if (this.#unwatch === undefined) this.#poll.wake()
+    this.#poll.wake()
   }
 
   async receive(): Promise<readonly Message[]> {
@@ -99,13 +91,13 @@ export class RecordMessages implements Mailbox {
     while (!this.#isClosed) {
       await this.#delete(this.#deliveredKeys)
       this.#deliveredKeys = []
-      if (!this.#isWoken && !this.#isClosed) await this.#poll.wait(this.#unwatch && FALLBACK_POLL_MS)
+      if (!this.#mayHaveUnread && !this.#isClosed) await this.#poll.wait()
       if (this.#isClosed) break
-      this.#isWoken = false
+      this.#mayHaveUnread = false
       const page = await this.#driver.page(this.#slot, AREA, range, READ_MAX)
       if (page.length === 0) continue
       // Read again immediately, because even a short page may be followed by more entries.
-      this.#isWoken = true
+      this.#mayHaveUnread = true
       this.#poll.reset()
       this.#deliveredKeys = page.map(([key]) => key)
       const messages = page.flatMap(([key, value]) => this.#addChunk(key, value))
@@ -126,7 +118,6 @@ export class RecordMessages implements Mailbox {
   async close(): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
-    this.#unwatch?.()
     this.#poll.wake()
     await this.#delete(this.#deliveredKeys).catch(() => undefined)
   }
