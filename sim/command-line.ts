@@ -12,30 +12,30 @@ import { REPLICATION_MUTANTS } from './replication/mutants.ts'
 import { MIXES } from './world.ts'
 
 export const USAGE = `npm run sim -- [options]
-  --seed N              the first seed (default 1)
-  --seeds COUNT         how many seeds (default 1)
-  --jobs COUNT          spreads them over so many processes (default 1); what is printed stays in order
+  --seed N              first seed (default 1)
+  --seeds COUNT         number of seeds to run (default 1)
+  --jobs COUNT          number of parallel processes (default 1); the output stays in seed order
   --timeout SECONDS     abandons a seed after this much real time and continues with the next (default: no limit)
-  --minutes M           virtual minutes with faults, of each seed (default 3, for mutants 2)
-  --mix NAME            ${Object.keys(MIXES).join(', ')} (default all);
-                        of a mesh ${Object.keys(MESH_MIXES).join(', ')}
-                        (default ${ANY_MIX}: each seed draws one)
-  --mesh                a mesh of engines instead of one node with its users; each seed draws its size, 3 to 20,
-                        how many copies there are, how far its nodes are apart, and what users ask for
-  --nodes COUNT         the same with so many nodes: 1, or 3 and more
-  --scenario FILE       runs what the file says, of a mesh (sim/scenarios); --seed gives it another chance
-  --save-scenario FILE  writes the plan of a seed of a mesh there, to be changed and run again, and runs nothing
-  --shrink FILE         makes a seed or a scenario that fails as small as it can, and writes it there
-  --tries COUNT         runs of --shrink at most (default 300)
-  --json FILE           writes the figures there
-  --html FILE           writes a page to look at a run with: of the first seed that failed, or of the last
-  --trace FILE          writes what happens there (the last seed's stays)
-  --verbose             prints what happens
-  --check-determinism   runs each seed twice and compares (the first seed always is)
-  --mutant NAME         puts a known bug in; with --mesh into every engine
-  --mutants             puts known bugs in, one by one: of a node, of a mesh (with --mesh those alone) and of replication,
-                        or of --mutant NAME,NAME; each must be found within --seeds (default 2000)
-  --hunts COUNT         so often, each with seeds of its own, for the median (default 1)`
+  --minutes M           virtual minutes of fault injection per seed (default 3, or 2 with --mutants)
+  --mix NAME            fault mix: ${Object.keys(MIXES).join(', ')} (default all);
+                        with --mesh: ${Object.keys(MESH_MIXES).join(', ')}
+                        (default ${ANY_MIX}: each seed picks a mix)
+  --mesh                simulates a mesh instead of a standalone node; each seed picks the size (3 to 20 nodes),
+                        the number of replicas, the network latency and the workload
+  --nodes COUNT         simulates a mesh with this many nodes: 1, or at least 3
+  --scenario FILE       runs a saved mesh scenario (see sim/scenarios); --seed overrides its seed
+  --save-scenario FILE  saves the plan of a mesh seed as an editable scenario, without running it
+  --shrink FILE         minimizes a failing mesh seed or scenario and saves the result
+  --tries COUNT         maximum number of runs for --shrink (default 300)
+  --json FILE           writes the statistics as JSON
+  --html FILE           writes an HTML viewer for the first failing seed, or for the last seed if none fails
+  --trace FILE          writes the event trace (each seed overwrites the file)
+  --verbose             prints the event trace
+  --check-determinism   runs each seed twice and compares the runs (always done for the first seed)
+  --mutant NAME         injects a known bug, called a mutant (into every engine with --mesh)
+  --mutants             checks that each standalone, mesh and replication mutant is detected within --seeds
+                        (default 2000); --mesh selects the mesh mutants, and --mutant NAME,NAME selects by name
+  --hunts COUNT         searches this many seed ranges per mutant and reports the median (default 1)`
 
 export interface Options {
   readonly seed: number
@@ -96,22 +96,23 @@ export function readOptions(args: string[]): Options {
   const mix = values.mix ?? (isMesh ? ANY_MIX : 'all')
   if (!mixes.includes(mix)) {
     if (!isMesh && (mix === ANY_MIX || Object.hasOwn(MESH_MIXES, mix)))
-      throw new Error(`--mix ${mix} is of a mesh: say --mesh as well`)
-    throw new Error(`--mix is "${mix}"; known ${isMesh ? 'of a mesh ' : ''}are ${mixes.join(', ')}`)
+      throw new Error(`--mix ${mix} requires --mesh`)
+    throw new Error(
+      `--mix is "${mix}"; expected one of these ${isMesh ? 'mesh ' : ''}mixes: ${mixes.join(', ')}`,
+    )
   }
   const jobs = number('jobs', values.jobs, 1, 1)
   if (jobs > 1 && (values.verbose || values.mutants))
-    throw new Error(`--jobs is ${jobs}; with --${values.verbose ? 'verbose' : 'mutants'} it can only be 1`)
+    throw new Error(`--jobs is ${jobs}; it must be 1 with --${values.verbose ? 'verbose' : 'mutants'}`)
   checkMutants(values.mutant, values.mutants, isMesh)
   const scenario = scenarioOf(values)
   for (const option of ['save-scenario', 'shrink'] as const) {
-    if (values[option] !== undefined && !isMesh)
-      throw new Error(`--${option} is of a mesh: say --mesh as well`)
+    if (values[option] !== undefined && !isMesh) throw new Error(`--${option} requires --mesh`)
   }
   for (const option of ['json', 'html', 'trace', 'save-scenario', 'shrink'] as const) {
     const file = values[option]
     if (file !== undefined && !existsSync(dirname(file)))
-      throw new Error(`--${option} is "${file}": there is no folder ${dirname(file)}`)
+      throw new Error(`--${option} is "${file}": the directory ${dirname(file)} does not exist`)
   }
   return {
     seed: number('seed', values.seed, scenario?.content.seed ?? 1, 0),
@@ -152,7 +153,7 @@ function scenarioOf({
   if (file === undefined) return undefined
   for (const option of ['mix', 'minutes', 'nodes', 'mutants'] as const) {
     if (others[option] !== undefined && others[option] !== false)
-      throw new Error(`--${option} is not allowed with --scenario: the file says it`)
+      throw new Error(`--${option} is not allowed with --scenario, because the file defines the run`)
   }
   return { file, content: readScenario(file) }
 }
@@ -165,8 +166,9 @@ function checkMutants(mutantOption: string | undefined, isHunt: boolean, isMesh:
   const names = new Set(isMesh ? ofMesh : isHunt ? all : ofNode)
   for (const name of mutantOption?.split(isHunt ? ',' : /$/) ?? []) {
     if (!isMesh && !names.has(name) && ofMesh.includes(name))
-      throw new Error(`--mutant ${name} is of a mesh: say --mesh as well`)
-    if (!names.has(name)) throw new Error(`--mutant is "${name}"; known are ${[...names].join(', ')}`)
+      throw new Error(`--mutant ${name} requires --mesh`)
+    if (!names.has(name))
+      throw new Error(`--mutant is "${name}"; expected one of these mutants: ${[...names].join(', ')}`)
   }
 }
 
@@ -174,7 +176,7 @@ function checkMutants(mutantOption: string | undefined, isHunt: boolean, isMesh:
 function parseNodeCount(text: string | undefined): number | undefined {
   if (text === undefined || text === '1') return text === undefined ? undefined : 1
   if (!/^\d+$/.test(text) || Number(text) < 3)
-    throw new Error(`--nodes is "${text}"; allowed is 1, or a whole number from 3`)
+    throw new Error(`--nodes is "${text}"; expected 1, or an integer of at least 3`)
   return Number(text)
 }
 
@@ -182,7 +184,7 @@ function number(name: string, text: string | undefined, fallback: number, least:
   if (text === undefined) return fallback
   const value = Number(text)
   if (!Number.isSafeInteger(value) || value < least)
-    throw new Error(`--${name} is "${text}"; allowed is a whole number from ${least}`)
+    throw new Error(`--${name} is "${text}"; expected an integer of at least ${least}`)
   return value
 }
 
@@ -190,6 +192,6 @@ function number(name: string, text: string | undefined, fallback: number, least:
 function parseMinutes(text: string): number {
   const minutes = Number(text)
   if (text.trim() === '' || !Number.isFinite(minutes) || minutes <= 0)
-    throw new Error(`--minutes is "${text}"; allowed is a number above 0`)
+    throw new Error(`--minutes is "${text}"; expected a number above 0`)
   return minutes
 }

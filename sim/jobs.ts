@@ -143,7 +143,7 @@ class Pool {
       finished(
         inconclusiveResult(
           worker.current?.job,
-          `the process that ran it ended: ${signal ?? `exit code ${code}`}`,
+          `the seed's process exited: ${signal ?? `exit code ${code}`}`,
         ),
       )
     })

@@ -25,7 +25,7 @@ async function main(args: string[]): Promise<number> {
   }
   const bug = options.scenario?.content.mutant
   if (bug !== undefined && options.mutant === undefined)
-    console.log(`without its known bug: --mutant ${bug} puts it in`)
+    console.log(`running without the scenario's known bug; pass --mutant ${bug} to inject it`)
   if (options.mutants) return (await huntAll(options)) ? 0 : 1
   if (options.saveScenario !== undefined) return saveScenario(options, options.saveScenario)
   if (options.shrink !== undefined) return shrinkTo(options, options.shrink)

@@ -38,7 +38,7 @@ export const completion: Checker = {
       if (last === undefined || !isWhole) continue
       const task = listed.get(taskLog.id)
       if (last.endedBy?.method === 'cancel' && task !== undefined && !mayStayDead(taskLog)) {
-        fail(`${taskLog.id} was cancelled, and is listed as ${task.state}`)
+        fail(`${taskLog.id} was cancelled, but is listed as ${task.state}`)
       }
       checkListed(history, taskLog, last, listed, fail)
     }
@@ -184,7 +184,7 @@ function checkOneShot(
   // A run can exhaust its attempts without reaching a handler, if every attempt is lost in transit.
   if (listed.get(taskLog.id)?.state === 'dead' && history.lostBetween(version.sentAt, history.endedAt)) return
   fail(
-    `${taskLog.id} was acknowledged at ${seconds(version.ackAt)}, due at ${seconds(due)}, and has not completed: ${describeAttempts(attempts)}`,
+    `${taskLog.id} was acknowledged at ${seconds(version.ackAt)} and due at ${seconds(due)}, but has not completed: ${describeAttempts(attempts)}`,
   )
 }
 
@@ -203,14 +203,14 @@ function checkListed(
     const due = history.reachedAt(schedule.at, version.sentAt)
     const paused = version.pauses.at(-1)?.to === Number.POSITIVE_INFINITY
     if (due > history.endedAt + 5000) {
-      if (task === undefined) fail(`${taskLog.id} is due at ${schedule.at}, and is not listed`)
+      if (task === undefined) fail(`${taskLog.id} is due at ${schedule.at}, but is not listed`)
       else if (task.nextAt !== schedule.at)
-        fail(`${taskLog.id} is due at ${schedule.at}, and is listed for ${task.nextAt}`)
+        fail(`${taskLog.id} is due at ${schedule.at}, but is listed as due at ${task.nextAt}`)
       return
     }
     if (paused || taskLog.ops.length > 1) return
     if (task !== undefined && task.state === 'scheduled' && due < history.endedAt - END_MARGIN_MS) {
-      fail(`${taskLog.id} was due at ${seconds(due)}, and is still listed as scheduled`)
+      fail(`${taskLog.id} was due at ${seconds(due)}, but is still listed as scheduled`)
     }
     const completed = taskLog.attempts.some(
       each => hasCompleted(each) && (each.endedAt as number) < history.endedAt - 5000,
@@ -222,12 +222,12 @@ function checkListed(
       task.state !== 'dead' &&
       !history.lostBetween(version.sentAt, history.endedAt)
     ) {
-      fail(`${taskLog.id} has completed, and is listed as ${task.state}`)
+      fail(`${taskLog.id} has completed, but is listed as ${task.state}`)
     }
     return
   }
   const ends = schedule.max !== undefined || schedule.end !== undefined
-  if (!ends && task === undefined) fail(`${taskLog.id} recurs, and is not listed`)
+  if (!ends && task === undefined) fail(`${taskLog.id} is a recurring task, but is not listed`)
 }
 
 /** Checks that the follow-ups of completed runs have run, and that no other follow-ups have. */
@@ -245,10 +245,10 @@ function checkFollowUp(history: History, taskLog: TaskLog, fail: (text: string) 
   )
   const done = taskLog.attempts.some(hasCompleted)
   if (taskLog.attempts.length > 0 && completedParents.length === 0)
-    fail(`${taskLog.id} was started, and no run asked for it`)
+    fail(`${taskLog.id} started, but no run scheduled it as a follow-up`)
   if (accepted !== undefined && accepted.at < history.endedAt - END_MARGIN_MS && !done) {
     fail(
-      `${taskLog.id} was asked for by a run that was reported completed at ${seconds(accepted.at)}, and has not completed`,
+      `${taskLog.id} is a follow-up of a run that was reported completed at ${seconds(accepted.at)}, but has not completed`,
     )
   }
 }

@@ -10,11 +10,11 @@ export const corrupt: Checker = {
       for (const attempt of taskLog.attempts) {
         if (attempt.payloadFault !== undefined) {
           fail(
-            `${attempt.runId} at ${seconds(attempt.startedAt)}: nobody sent what it saw: ${attempt.payloadFault}`,
+            `${attempt.runId} at ${seconds(attempt.startedAt)} received a payload that no client sent: ${attempt.payloadFault}`,
           )
         }
         if (taskLog.ops.length === 0 && taskLog.parent === undefined)
-          fail(`${attempt.runId}: nobody made this task`)
+          fail(`${attempt.runId} belongs to a task that was never scheduled`)
       }
       for (const end of taskLog.ends) {
         if (end.state !== 'completed') continue

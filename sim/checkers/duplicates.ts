@@ -41,7 +41,7 @@ function checkRestart(
   if (before.end === 'failed' || mayBeRedriven(taskLog, before.startedAt, startedAt)) return
   const how = before.end ?? 'still running'
   fail(
-    `${attempt.runId} was started again at ${seconds(startedAt)}; the attempt of ${seconds(before.startedAt)} is ${how}, and nothing was lost`,
+    `${attempt.runId} was started again at ${seconds(startedAt)} without a crash or worker loss; the attempt of ${seconds(before.startedAt)} is ${how}`,
   )
 }
 
@@ -75,8 +75,10 @@ function checkBudget(
   const last = attempts.at(-1) as Attempt
   if (history.lostBetween(first.startedAt, last.startedAt)) return
   if (counted.length > spec.policy.retry.max) {
-    fail(`${runId} failed ${counted.length} times, its policy grants ${spec.policy.retry.max} attempts`)
+    fail(
+      `${runId} failed ${counted.length} times, but its retry policy allows ${spec.policy.retry.max} attempts`,
+    )
   }
   if (attempts.some((each, i) => each.end === 'fatal' && i < attempts.length - 1))
-    fail(`${runId} was tried again after a fatal error`)
+    fail(`${runId} was retried after a fatal error`)
 }

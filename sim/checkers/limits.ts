@@ -5,15 +5,16 @@ import type { Checker } from './checker.ts'
 export const limits: Checker = {
   name: 'limits',
   check(history, fail) {
-    if (history.timersLeft > 0) fail(`${history.timersLeft} timers were waiting after the engine had stopped`)
+    if (history.timersLeft > 0)
+      fail(`${history.timersLeft} timers were still pending after the engine stopped`)
     const { status } = history
     if (status !== undefined) {
       const { queued, running } = status.runs
-      if (queued > 100) fail(`${queued} runs wait though all is well`)
-      if (running > 200) fail(`${running} attempts are under way though all is well`)
-      if (!status.takesWork) fail('the node takes no work though all is well')
+      if (queued > 100) fail(`${queued} runs are still queued after recovery`)
+      if (running > 200) fail(`${running} attempts are still in flight after recovery`)
+      if (!status.takesWork) fail('the node is not ready after recovery')
       for (const { name, waiting } of status.withoutWorker)
-        fail(`${waiting} runs of ${name} wait for a worker, and there is one`)
+        fail(`${waiting} runs of ${name} wait for a worker, although one is connected`)
     }
     const before = new Map(history.listed.map(task => [task.id, task]))
     if (before.size !== history.listed.length) fail('a task is listed twice')
@@ -32,7 +33,7 @@ export const limits: Checker = {
       else if (same.state !== task.state)
         fail(`${id} was ${task.state}, and is ${same.state} after a restart`)
       else if (task.nextAt !== null && task.nextAt > soon && same.nextAt !== task.nextAt) {
-        fail(`${id} was due at ${task.nextAt}, and is at ${same.nextAt} after a restart`)
+        fail(`${id} was due at ${task.nextAt}, but is due at ${same.nextAt} after a restart`)
       }
     }
   },

@@ -19,7 +19,9 @@ export const pendingRetries: Checker = {
         continue
       for (const [runId, attempts] of runsOf(taskLog)) {
         if (isRetryMissing(history, taskLog, last, attempts))
-          fail(`${runId} was begun, and never ended, though its task lives on: ${describeAttempts(attempts)}`)
+          fail(
+            `${runId} started but never ended, although its task still exists: ${describeAttempts(attempts)}`,
+          )
       }
     }
   },

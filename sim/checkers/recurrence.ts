@@ -68,7 +68,7 @@ function checkNoExtraRuns(history: History, taskLog: TaskLog, fail: (text: strin
       Array.from({ length: moved + 1 }, (_, i) => i).some(i => calendar?.has(instant - i)),
     )
     if (!known)
-      fail(`${runId} is none of the instants of its schedule (${JSON.stringify(specs.at(-1)?.schedule)})`)
+      fail(`${runId} is not an occurrence of its schedule (${JSON.stringify(specs.at(-1)?.schedule)})`)
   }
 }
 
@@ -125,7 +125,7 @@ function checkChain(
     history.endedAt - history.healedAt > allowed
   ) {
     fail(
-      `${taskLog.id} has not run since ${seconds(quietFrom)}, its interval is ${schedule.everyMs} ms from completion`,
+      `${taskLog.id} has not run since ${seconds(quietFrom)}, although its interval is ${schedule.everyMs} ms from completion`,
     )
   }
 }
@@ -241,7 +241,7 @@ function checkBatch(
     const { instant, handled } = batch.at(-1) as DueOccurrence
     if (!some)
       fail(
-        `${taskLog.id} missed ${batch.length} instants up to ${instant}, handled at ${seconds(handled)} at the latest, and caught none up`,
+        `${taskLog.id} missed ${batch.length} occurrences up to ${instant}, but had no catch-up run (the misfire was handled at ${seconds(handled)} at the latest)`,
       )
     return
   }
@@ -285,5 +285,5 @@ function checkCount(
   // The run count could not be stored while the disk was full.
   if (lost > 0 && history.hadFault(version.sentAt, until, 'disk-full')) return
   if (runs.size > schedule.max + lost)
-    fail(`${taskLog.id} has ${runs.size} occurrences, its max is ${schedule.max}`)
+    fail(`${taskLog.id} has ${runs.size} occurrences, but its max is ${schedule.max}`)
 }

@@ -29,7 +29,7 @@ export const timeliness: Checker = {
           )
           if (attempt.instant > wall + grace && !unseen) {
             fail(
-              `${runId} started at ${seconds(attempt.startedAt)}, ${attempt.instant - wall} ms before its instant`,
+              `${runId} started at ${seconds(attempt.startedAt)}, ${attempt.instant - wall} ms before its scheduled time`,
             )
           }
         }
@@ -69,7 +69,9 @@ function checkBackoff(
   const least = Math.min(step, retry.maxDelayMs)
   // The retry time is stored as wall-clock time in whole milliseconds, so allow for rounding.
   if (waited < least - 2)
-    fail(`${attempt.runId} was tried again after ${waited.toFixed(1)} ms, its policy says ${least}`)
+    fail(
+      `${attempt.runId} was retried after ${waited.toFixed(1)} ms, but its retry policy requires at least ${least} ms`,
+    )
 }
 
 function checkLate(history: History, attempt: Attempt, fail: (text: string) => void): void {
@@ -82,5 +84,5 @@ function checkLate(history: History, attempt: Attempt, fail: (text: string) => v
   const late = attempt.startedAt - due
   history.recordMax('lateness max', Math.ceil(late))
   if (late > LATE_MS_MAX)
-    fail(`${attempt.runId} started ${late.toFixed(0)} ms late, long after all was healed`)
+    fail(`${attempt.runId} started ${late.toFixed(0)} ms late, long after all faults ended`)
 }

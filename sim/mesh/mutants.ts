@@ -46,7 +46,7 @@ interface MeshMutant extends Mutant {
 /** Reuses a standalone mutant with a mesh mix, optionally under another name. */
 function fromStandalone(name: string, mix: string, as = name): Mutant {
   const mutant = [...STORAGE_MUTANTS, ...ENGINE_MUTANTS].find(each => each.name === name)
-  invariant(mutant !== undefined, `there is a known bug ${name}`)
+  invariant(mutant !== undefined, `the mutant ${name} exists`)
   return { ...mutant, name: as, mix }
 }
 
@@ -57,7 +57,7 @@ const SINGLE_NODE_MUTANTS: readonly Mutant[] = [
   fromStandalone('recurrence-from-now', 'task-calm'),
   patched(
     'requests-forgotten',
-    'a repeated request is carried out again',
+    'a repeated request is executed again',
     MeshRequestLog.prototype,
     'find',
     () => () => undefined,
@@ -65,7 +65,7 @@ const SINGLE_NODE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'dst-ignored',
-    'what no clock shows is passed over, and what it shows twice comes once, whatever was asked for',
+    'the dst option is ignored: times in a gap are always skipped, and times in an overlap run once',
     Occurrences.prototype,
     'recurrence',
     recurrence => {
@@ -79,7 +79,7 @@ const SINGLE_NODE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'follow-ups-dropped',
-    'a completion is kept, and what should follow it is not made',
+    'a completion is stored, but its follow-ups are not created',
     ScheduleCalls.prototype,
     'followUp',
     () => () => undefined,
@@ -90,7 +90,7 @@ const SINGLE_NODE_MUTANTS: readonly Mutant[] = [
 const WORKFLOW_MUTANTS: readonly Mutant[] = [
   patched(
     'step-given-early',
-    'a handler gets the result of a step before that is committed: it is written a little later',
+    'a handler receives a step result before the result is written',
     StepRecorder.prototype,
     'onStepMessage',
     (original, { clock }) => {
@@ -109,7 +109,7 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'child-end-untold',
-    'a child task ends, and its parent is not told',
+    'a parent is not notified when its child task ends',
     StepRecorder.prototype,
     'noticesOf',
     () => () => [],
@@ -117,7 +117,7 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'late-step-dropped',
-    'a step that ends after the cancel of its run does not come to the clean-up',
+    'a step that finishes after its run was cancelled is left out of the cleanup',
     CleanUps.prototype,
     'addLateSteps',
     () => () => undefined,
@@ -125,7 +125,7 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'failed-child-anew',
-    'a child task that has failed is begun anew by the retry of its parent, not behind its steps',
+    'retrying a parent restarts its failed child from scratch instead of resuming it',
     Children.prototype,
     'executeRetryRequest',
     // Inject the bug in only half of the retries. Otherwise the child would never succeed, and its parent would retry
@@ -138,7 +138,7 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'message-taken-twice',
-    'a message that was received stays as it was',
+    'a received message is not marked as consumed',
     Steps.prototype,
     'take',
     take => {
@@ -151,7 +151,7 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'waits-not-adopted',
-    'what waits when its owner starts is not woken by it',
+    'a new or restarted owner does not wake waiting runs',
     Lifecycle.prototype,
     'adopt',
     adopt => {
@@ -167,7 +167,7 @@ const WORKFLOW_MUTANTS: readonly Mutant[] = [
 const MULTI_NODE_MUTANTS: readonly Mutant[] = [
   patched(
     'past-runs-of-others-dropped',
-    'a store keeps the past runs only that it has ended itself',
+    "a member's run history omits the runs that other members finished",
     RunHistoryStore.prototype,
     'add',
     add => {
@@ -181,7 +181,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'take-over-not-armed',
-    'who takes a range over arms nothing of it',
+    'a node that takes over a range sets no timers for its tasks',
     Takeover.prototype,
     'endTurn',
     () => () => undefined,
@@ -189,7 +189,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'attempts-of-the-dead-left',
-    'an attempt whose node has gone is not started again',
+    'an attempt on a dead node is not restarted',
     Takeover.prototype,
     'restartLost',
     () => () => undefined,
@@ -197,7 +197,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'cancel-not-applied',
-    'a cancel of another store is journaled and confirmed, and changes nothing',
+    'a replicated cancellation is journaled and confirmed, but not applied',
     ChangeApplier.prototype,
     'change',
     change => {
@@ -214,7 +214,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'outbox-not-relayed',
-    'a follow-up of another range waits for ever',
+    'a follow-up for another range is never delivered',
     FollowUpDelivery.prototype,
     'send',
     () => () => undefined,
@@ -222,7 +222,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'ack-at-w-1',
-    'a change is acknowledged with one copy less than W',
+    'a change is acknowledged with one replica fewer than the write quorum',
     Acknowledgements.prototype,
     'settle',
     settle => {
@@ -244,7 +244,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'gap-accepted',
-    'a change is taken though those before it, and its causes, are not there',
+    'a change is applied although its predecessors and causal dependencies are missing',
     RangeReplica.prototype,
     'receive',
     receive => {
@@ -265,7 +265,7 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
   {
     ...patched(
       'sessions-left',
-      'the session of a client or node that has gone is kept',
+      'the session of a disconnected client or node is never removed',
       Subscribers.prototype,
       'remove',
       () => () => undefined,
@@ -273,18 +273,23 @@ const MULTI_NODE_MUTANTS: readonly Mutant[] = [
     ),
     minutes: 300,
   },
-  combineMutants('never-refuted', 'whom somebody accuses is held for away, whatever it answers', 'gentle', [
-    patched('withdraw', '', Suspicion.prototype, 'withdraw', () => () => false),
-    patched('startedAt', '', Suspicion.prototype, 'startedAt', () => () => Number.POSITIVE_INFINITY),
-    // A suspected node refutes the suspicion by gossiping that it is live. Make that message look outdated, so that it
-    // is ignored.
-    patched('changed', '', Detector.prototype, 'changed', changed => {
-      return function (this: unknown, ...args) {
-        const [record] = args as [MemberRecord]
-        return changed.call(this, record.state === 'live' ? { ...record, boot: 0, incarnation: 0 } : record)
-      }
-    }),
-  ]),
+  combineMutants(
+    'never-refuted',
+    'a suspected member is marked unreachable even if it refutes the suspicion',
+    'gentle',
+    [
+      patched('withdraw', '', Suspicion.prototype, 'withdraw', () => () => false),
+      patched('startedAt', '', Suspicion.prototype, 'startedAt', () => () => Number.POSITIVE_INFINITY),
+      // A suspected node refutes the suspicion by gossiping that it is live. Make that message look outdated, so that it
+      // is ignored.
+      patched('changed', '', Detector.prototype, 'changed', changed => {
+        return function (this: unknown, ...args) {
+          const [record] = args as [MemberRecord]
+          return changed.call(this, record.state === 'live' ? { ...record, boot: 0, incarnation: 0 } : record)
+        }
+      }),
+    ],
+  ),
 ]
 
 export const MESH_MUTANTS: readonly MeshMutant[] = [

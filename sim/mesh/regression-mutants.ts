@@ -23,7 +23,7 @@ import { MESH_MUTANTS } from './mutants.ts'
 export const REGRESSION_MUTANTS: readonly Mutant[] = [
   patched(
     'suspend-unseen',
-    'the clock of a machine that was suspended does not tell that it was',
+    'the clock does not detect that the machine was suspended',
     MonotonicClock.prototype,
     'suspendedMsIn',
     () => () => 0,
@@ -31,7 +31,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'ended-and-deleted',
-    'a range is deleted where a run of it has ended just now, and nobody hears of that',
+    'a range is deleted while it holds a run outcome that no other node has received',
     HeldOutcomes.prototype,
     'hasInRange',
     () => () => false,
@@ -39,7 +39,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'trace-53',
-    'who starts to act does not wait for those that act still',
+    'a new owner does not wait for previous owners to release the range',
     Activation.prototype,
     'hasReleased',
     () => () => true,
@@ -47,7 +47,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'trace-65',
-    'each change puts off the time at which what was lost is sent again',
+    'each new change postpones the retransmission of lost changes',
     PeerProgress.prototype,
     'markSent',
     sending => {
@@ -62,7 +62,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'trace-69',
-    'the end of a task passes though there is a record of it',
+    'a replica skips the end of a task although its index has a record of the task',
     IndexReader.prototype,
     'isKnownAbsent',
     () => () => true,
@@ -70,7 +70,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'acts-with-half',
-    'who begins to act does not wait for the records of what it has',
+    'a new owner activates before it has applied all received changes to its records',
     RemoteChanges.prototype,
     'hasAllRecords',
     () => () => true,
@@ -78,7 +78,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'trace-66',
-    'a repair believes a state of a range that was written after what is lost',
+    'a repair trusts a range state that was written after the lost data',
     RangeStates.prototype,
     'applySaved',
     saved => {
@@ -91,7 +91,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'trace-67',
-    'who has ceased to act says so before what it wrote as it did is synced',
+    'an owner announces its release of a range before its writes are synced',
     OutgoingMessages.prototype,
     'ownershipReleased',
     () => () => undefined,
@@ -99,7 +99,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'trace-72',
-    'who has said that it no longer acts is not waited for',
+    'a new owner does not wait for the changes of an owner that has released the range',
     PeerProgress.prototype,
     'noteRelease',
     () => () => undefined,
@@ -107,7 +107,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'trace-73',
-    'a copy names who began the attempt before, where the journal does not know of this one yet',
+    'a range copy names the node of the previous attempt if the current attempt is not journaled yet',
     Takeover.prototype,
     'beforeCopy',
     () => () => undefined,
@@ -115,7 +115,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'trace-74',
-    'who stood still for long acts on as if nothing had been',
+    'an owner continues after a long suspension without reactivating its ranges',
     RangeReplica.prototype,
     'reactivate',
     () => () => undefined,
@@ -123,7 +123,7 @@ export const REGRESSION_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'trace-76',
-    'what a store that was cut off has run of a forgotten task is taken for a new one',
+    'a purged task that an isolated member has run is mistaken for a new task',
     CopyReceiver.prototype,
     'hasEndedAt',
     () => {

@@ -22,7 +22,7 @@ import { combineMutants, patched } from './patched.ts'
 export const ENGINE_MUTANTS: readonly Mutant[] = [
   patched(
     'replay-trusts-index',
-    'replay takes a record of the index for one that has all of the journal',
+    'replay assumes that an index record already includes all journal entries',
     TaskRecord.prototype,
     'includes',
     () => () => true,
@@ -30,14 +30,14 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'requests-forgotten',
-    'a repeated request is carried out again',
+    'a repeated request is executed again',
     RequestLog.prototype,
     'find',
     () => () => undefined,
   ),
   patched(
     'horizon-holds-nothing',
-    'what is spilled below the horizon leaves memory',
+    'a flush evicts records that are due before the horizon',
     DueLoader.prototype,
     'covers',
     () => () => false,
@@ -57,7 +57,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'recurrence-from-now',
-    'the next instant follows now, not the instant before',
+    'the next occurrence is computed from the current time instead of the previous occurrence',
     Occurrences.prototype,
     'recurrence',
     (recurrence, { clock }) => {
@@ -73,7 +73,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'retries-replaced',
-    'a new definition drops the retries of the one before',
+    'replacing a definition drops its pending retries',
     TaskRecord.prototype,
     'replace',
     replace => {
@@ -107,26 +107,31 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
     () => () => 1,
     'all',
   ),
-  combineMutants('cancel-in-memory', 'a cancel is journaled as a known request only', 'crash', [
-    patched('updated', '', TaskStore.prototype, 'updated', updated => {
-      return function (this: unknown, ...args) {
-        const [record, update] = args as [TaskRecord, Update]
-        if (update.register !== 'cancelled') return updated.apply(this, args)
-        updated.call(this, record, { request: update.request })
-        record.gone = true
-      }
-    }),
-    // Hide the cancelled record in memory, although it is still on disk.
-    patched('peek', '', TaskStore.prototype, 'peek', peek => {
-      return function (this: unknown, ...args) {
-        const found = peek.apply(this, args)
-        return found instanceof TaskRecord && found.gone ? 'absent' : found
-      }
-    }),
-  ]),
+  combineMutants(
+    'cancel-in-memory',
+    'a cancellation journals its request ID, but not the cancellation itself',
+    'crash',
+    [
+      patched('updated', '', TaskStore.prototype, 'updated', updated => {
+        return function (this: unknown, ...args) {
+          const [record, update] = args as [TaskRecord, Update]
+          if (update.register !== 'cancelled') return updated.apply(this, args)
+          updated.call(this, record, { request: update.request })
+          record.gone = true
+        }
+      }),
+      // Hide the cancelled record in memory, although it is still on disk.
+      patched('peek', '', TaskStore.prototype, 'peek', peek => {
+        return function (this: unknown, ...args) {
+          const found = peek.apply(this, args)
+          return found instanceof TaskRecord && found.gone ? 'absent' : found
+        }
+      }),
+    ],
+  ),
   patched(
     'keys-ignored',
-    'a key replaces instead of leaving alone',
+    'scheduling with an existing key replaces the task instead of keeping it',
     Definition.prototype,
     'ifAbsent',
     () => () => false,
@@ -134,7 +139,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'key-free-once-due',
-    'whether a key is taken is asked of the clock: what is due by now is held for done',
+    'a key counts as free once its task is due, even if the task has not run',
     Definition.prototype,
     'ifAbsent',
     (ifAbsent, { clock }) => {
@@ -146,7 +151,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'horizon-after-cursor',
-    'the horizon is raised once the cursor has read: what is spilled meanwhile is in neither',
+    'the horizon advances only after the index scan, so records flushed during the scan are missed',
     DueLoader.prototype,
     'covers',
     () => {
@@ -159,7 +164,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
   remainingDelay(),
   patched(
     'wheel-turn-too-many',
-    "what lies in the last slot of the wheel's second level waits for one more turn of it",
+    "timers in the last slot of the wheel's second level fire one rotation late",
     TimingWheel.prototype,
     'add',
     add => {
@@ -173,7 +178,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'credit-leak',
-    'now and then the credit of an attempt is not given back when it ends',
+    'a finished attempt occasionally does not release its credit',
     WorkerConnection.prototype,
     'handleMessage',
     (handleMessage, { random }) => {
@@ -188,7 +193,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'lost-means-started',
-    'an at-most-once attempt that was lost is tried again',
+    'a lost at-most-once attempt is retried',
     Lifecycle.prototype,
     'adopt',
     adopt => {
@@ -202,7 +207,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'closed-forgotten',
-    'the watermark of ended occurrences is not kept',
+    'the watermark of finished occurrences is not stored',
     TaskRecord.prototype,
     'close',
     () => {
@@ -216,7 +221,7 @@ export const ENGINE_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'timers-left',
-    'a stop leaves its timers',
+    'stopping the engine does not cancel its timers',
     RecordTimers.prototype,
     'stop',
     () => () => undefined,
@@ -234,7 +239,7 @@ function remainingDelay(): Mutant {
   const startedAt = new WeakMap<object, number>()
   return combineMutants(
     'remaining-delay-stored',
-    'what is kept of an instant is how far it lies ahead',
+    'a due time is stored as a delay, which starts again after a restart',
     'crash',
     [
       patched('start', '', RecordTimers.prototype, 'start', (start, { clock }) => {

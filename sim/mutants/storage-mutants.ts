@@ -43,7 +43,7 @@ function wrapStore(
 export const STORAGE_MUTANTS: readonly Mutant[] = [
   storageMutant(
     'ack-before-sync',
-    'a commit is acknowledged when it was handed to the disk',
+    'a commit is acknowledged before it is synced',
     store => (ops, options) => {
       // Copy the values, because the caller reuses its buffers once the write resolves.
       const kept = ops.map(op => (op.type === 'put' ? { ...op, value: op.value.slice() } : op))
@@ -54,7 +54,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   storageMutant('no-sync', 'nothing is ever synced', store => ops => store.write(ops, { sync: false })),
   storageMutant(
     'failed-sync-ignored',
-    'an fsync that failed is taken for one that did not',
+    'a failed fsync is treated as successful',
     store => {
       return (ops, options) => store.write(ops, options).catch(() => undefined)
     },
@@ -62,7 +62,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   ),
   storageMutant(
     'spill-forgets',
-    'now and then a spill leaves a record out',
+    'an index flush occasionally omits a record',
     (store, { random }) =>
       (ops, options) => {
         return store.write(
@@ -71,23 +71,27 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
         )
       },
   ),
-  storageMutant('journal-dropped-early', 'the journal goes before its records are in the index', store => {
-    // Buffer index records in memory until there are many, like a cache that ignores fsync.
-    const later: StoreOp[] = []
-    return async (ops, options) => {
-      const now: StoreOp[] = []
-      for (const op of ops) {
-        // Copy the record, because the caller reuses its buffers once the write resolves.
-        if (op.key[0] !== RECORD_KEY_PREFIX) now.push(op)
-        else later.push(op.type === 'put' ? { ...op, key: op.key.slice(), value: op.value.slice() } : op)
+  storageMutant(
+    'journal-dropped-early',
+    'journal entries are deleted before their records are in the index',
+    store => {
+      // Buffer index records in memory until there are many, like a cache that ignores fsync.
+      const later: StoreOp[] = []
+      return async (ops, options) => {
+        const now: StoreOp[] = []
+        for (const op of ops) {
+          // Copy the record, because the caller reuses its buffers once the write resolves.
+          if (op.key[0] !== RECORD_KEY_PREFIX) now.push(op)
+          else later.push(op.type === 'put' ? { ...op, key: op.key.slice(), value: op.value.slice() } : op)
+        }
+        await store.write(now, options)
+        if (later.length > 400) await store.write(later.splice(0), options)
       }
-      await store.write(now, options)
-      if (later.length > 400) await store.write(later.splice(0), options)
-    }
-  }),
+    },
+  ),
   storageMutant(
     'torn-in-the-middle',
-    'now and then an acknowledged commit is cut short on the disk',
+    'an acknowledged commit is occasionally truncated on disk',
     (store, { random }) =>
       (ops, options) => {
         const torn = ops.map(op =>
@@ -98,7 +102,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   ),
   {
     name: 'replay-stops-early',
-    breaks: 'a replay takes its first page of the journal for all of it',
+    breaks: 'replay stops after the first page of the journal',
     mix: 'crash',
     apply: () => ({
       store: store =>

@@ -115,7 +115,7 @@ function checkDurability(world: Cluster): string[] {
     if (world.history.unsure > 0 && ops.some(op => op !== last && op.kind !== 'trigger')) continue
     for (const instant of last.instants) {
       if (!done.has(`${id} ${instant}`))
-        violations.push(`durability: ${id} of ${instant} never ran to its end`)
+        violations.push(`durability: occurrence ${instant} of ${id} never finished`)
     }
   }
   return violations
@@ -253,7 +253,8 @@ function checkCreatedOnce(world: Cluster): string[] {
   for (const [id, ops] of opsOf(world)) {
     const creates = ops.filter(op => op.kind === 'create').length
     const seen = lives.get(id)?.size ?? 0
-    if (seen > creates) violations.push(`requests: ${id} was created ${creates} times and has ${seen} lives`)
+    if (seen > creates)
+      violations.push(`requests: ${id} was created ${creates} times but has ${seen} generations`)
   }
   return violations
 }
@@ -262,5 +263,5 @@ function checkCreatedOnce(world: Cluster): string[] {
 function checkFencing(world: Cluster): string[] {
   return world.history.starts
     .filter(start => !start.fenced)
-    .map(start => `A5: ${start.store} started ${start.id} without acting for its range`)
+    .map(start => `A5: ${start.store} started ${start.id} without owning its range`)
 }

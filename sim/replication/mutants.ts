@@ -53,7 +53,7 @@ function patchGetter<T extends object>(of: T, name: keyof T & string, get: (this
 export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   {
     name: 'custody by a stale answer',
-    breaks: 'an answer to any earlier question counts, under any view',
+    breaks: 'custody accepts a response to any earlier query, from any view',
     mix: 'parts',
     apply: () => {
       const answers = new WeakMap<RangeReplica, Map<string, VersionVector>>()
@@ -92,7 +92,7 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   },
   {
     name: 'former lists kept local',
-    breaks: 'former lists do not travel with tails',
+    breaks: 'tail messages omit the former replica lists',
     mix: 'parts',
     apply: () =>
       patch(
@@ -118,7 +118,7 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   },
   {
     name: 'the context at the end of a copy',
-    breaks: 'the receiver joins what the sender has when the copy ends',
+    breaks: "the receiver merges the sender's version vector as of the end of the copy",
     apply: () =>
       patch(
         CopySender.prototype,
@@ -134,12 +134,12 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   },
   {
     name: 'life forgotten with a dropped record',
-    breaks: 'an id that is made again begins at the clock of its caller',
+    breaks: "a recreated task takes its generation from the caller's clock alone",
     flaws: { forgetsLives: true },
   },
   {
     name: 'writes taken before activation',
-    breaks: 'calls are carried out by whoever is owner by its view',
+    breaks: 'a node executes calls as soon as its own view makes it the owner',
     mix: 'crashes',
     apply: () =>
       patchGetter(RangeReplica.prototype, 'isOpen', function (this: RangeReplica) {
@@ -148,12 +148,12 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   },
   {
     name: 'fire before activation',
-    breaks: 'an owner by its view acts at once',
+    breaks: 'a node starts runs as soon as its own view makes it the owner',
     apply: () => patch(Activation.prototype, 'isConfirmed', () => () => true),
   },
   {
     name: 'W from the live',
-    breaks: 'a majority of those in sight acknowledges',
+    breaks: 'the write quorum is a majority of the live members only',
     mix: 'storm',
     flaws: { countsLive: true },
   },
@@ -165,13 +165,13 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   },
   {
     name: 'boot without start id',
-    breaks: 'a restart after a crash that lost the boot writes under the actor of before',
+    breaks: "a node reuses its actor ID after a crash that lost the boot counter's increment",
     mix: 'crashes',
     flaws: { repeatsActor: true, losesBoot: true },
   },
   {
     name: 'context joined early',
-    breaks: 'the context is joined with the first chunk of a copy',
+    breaks: "the sender's version vector is merged with the first chunk of a copy",
     apply: () =>
       patch(
         CopyReceiver.prototype,
@@ -189,18 +189,18 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   },
   {
     name: 'context kept after a range is dropped',
-    breaks: 'custody deletes the records and leaves the context',
+    breaks: 'deleting a range removes its records but keeps its version vector',
     mix: 'returns',
     apply: () => patch(Process.prototype, 'deleteState', () => () => undefined),
   },
   {
     name: 'merge that forgets a side',
-    breaks: 'a copied record takes the place of the one that is there',
+    breaks: 'a copied record overwrites the local record instead of merging with it',
     flaws: { merge: (_, other) => other },
   },
   {
     name: 'copy that deletes early',
-    breaks: 'the source of a copy lets go when it has sent the last chunk',
+    breaks: 'the source of a copy deletes the range once it has sent the last chunk',
     mix: 'storm',
     apply: () =>
       patch(
@@ -224,19 +224,19 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   },
   {
     name: 'requestId forgotten',
-    breaks: 'a request that comes again is a new one',
+    breaks: 'a repeated request is treated as new',
     flaws: { forgetsRequests: true },
     mix: 'calm',
   },
   {
     name: 'known request acknowledged at once',
-    breaks: 'a known request is acknowledged without its copies',
+    breaks: 'a repeated request is acknowledged without waiting for replication',
     flaws: { trustsKnown: true },
     mix: 'storm',
   },
   {
     name: 'watermark lost',
-    breaks: 'how far a record was reached is not kept',
+    breaks: 'a record loses its watermark of finished occurrences',
     mix: 'calm',
     flaws: {
       applied: (record: TaskRecord) => {
@@ -249,19 +249,19 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   },
   {
     name: 'a chunk accepted after custody deleted',
-    breaks: 'copies go on when the range is let go',
+    breaks: 'a copy continues after its range is deleted',
     mix: 'moves',
     apply: () => patch(ActiveCopies.prototype, 'end', () => () => undefined),
   },
   {
     name: 'a chunk adopted after its copy had ended',
-    breaks: 'what was being read for when the copy ended is taken all the same',
+    breaks: 'a chunk whose disk read was pending when the copy ended is applied anyway',
     mix: 'moves',
     apply: () => patch(ActiveCopies.prototype, 'isCurrent', () => () => true),
   },
   {
     name: 'answer before the sync',
-    breaks: 'have and tail say what is applied',
+    breaks: '`have` and `tail` messages report applied changes instead of synced changes',
     mix: 'crashes',
     apply: () =>
       patch(
@@ -278,7 +278,7 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   {
     name: 'a round that takes any answer',
     mix: 'clogs',
-    breaks: 'answers count whatever their number',
+    breaks: 'a round accepts responses with any round number',
     apply: () =>
       patch(
         QuorumRound.prototype,
@@ -292,7 +292,8 @@ export const REPLICATION_MUTANTS: readonly ReplicationMutant[] = [
   },
   {
     name: 'ended record dropped by confirmations alone',
-    breaks: 'a record goes when all have its end, whatever else they had',
+    breaks:
+      'a finished record is dropped once all replicas confirm its end, despite their concurrent changes',
     mix: 'cuts',
     apply: () =>
       patch(

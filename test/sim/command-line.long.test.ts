@@ -42,11 +42,11 @@ describe('a scenario', () => {
   })
 
   test.each([
-    [['--mix', 'calm'], '--mix is not allowed with --scenario: the file says it'],
+    [['--mix', 'calm'], '--mix is not allowed with --scenario, because the file defines the run'],
     [['--minutes', '1'], '--minutes is not allowed with --scenario'],
     [['--nodes', '3'], '--nodes is not allowed with --scenario'],
     [['--mutants'], '--mutants is not allowed with --scenario'],
-    [['--mutant', 'none'], '--mutant is "none"; known are ack-before-sync,'],
+    [['--mutant', 'none'], '--mutant is "none"; expected one of these mutants: ack-before-sync,'],
   ])('cannot be combined with %s', (others, why) => {
     expect(() => readOptions(['--scenario', join(root, KEPT), ...others])).toThrow(why)
   })
@@ -61,18 +61,18 @@ describe('a scenario', () => {
   })
 
   test('can be saved or shrunk only for a mesh', () => {
-    expect(() => readOptions(['--save-scenario', 'x'])).toThrow('--save-scenario is of a mesh')
-    expect(() => readOptions(['--shrink', 'x'])).toThrow('--shrink is of a mesh')
+    expect(() => readOptions(['--save-scenario', 'x'])).toThrow('--save-scenario requires --mesh')
+    expect(() => readOptions(['--shrink', 'x'])).toThrow('--shrink requires --mesh')
   })
 })
 
 test.each([
-  [['--mix', 'task-calm'], '--mix task-calm is of a mesh: say --mesh as well'],
-  [['--mutant', 'ack-at-w-1'], '--mutant ack-at-w-1 is of a mesh: say --mesh as well'],
-  [['--seeds', '0'], '--seeds is "0"; allowed is a whole number from 1'],
-  [['--minutes', '0'], '--minutes is "0"; allowed is a number above 0'],
-  [['--nodes', '2'], '--nodes is "2"; allowed is 1, or a whole number from 3'],
-  [['--json', 'nowhere/x.json'], '--json is "nowhere/x.json": there is no folder nowhere'],
+  [['--mix', 'task-calm'], '--mix task-calm requires --mesh'],
+  [['--mutant', 'ack-at-w-1'], '--mutant ack-at-w-1 requires --mesh'],
+  [['--seeds', '0'], '--seeds is "0"; expected an integer of at least 1'],
+  [['--minutes', '0'], '--minutes is "0"; expected a number above 0'],
+  [['--nodes', '2'], '--nodes is "2"; expected 1, or an integer of at least 3'],
+  [['--json', 'nowhere/x.json'], '--json is "nowhere/x.json": the directory nowhere does not exist'],
 ])('%j is rejected before the simulation starts', (args, why) => {
   expect(() => readOptions(args)).toThrow(why)
 })
@@ -83,7 +83,7 @@ test('a saved scenario records its mutant and mentions it when run without it', 
   const saved = await simulate(...CALM, ...bug, '--save-scenario', file)
   expect(saved.output).toContain(`run it: npm run sim -- --scenario ${file} --mutant ack-at-w-1`)
   expect(readScenario(file).mutant).toBe('ack-at-w-1')
-  expect((await simulate('--scenario', file)).output).toContain('--mutant ack-at-w-1 puts it in')
+  expect((await simulate('--scenario', file)).output).toContain('--mutant ack-at-w-1 to inject it')
 })
 
 test("a saved scenario reproduces its seed's trace hash", async () => {

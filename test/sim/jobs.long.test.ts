@@ -79,7 +79,7 @@ describe('with several jobs', () => {
     }))
       results.push(result)
     expect(results.map(({ seed }) => seed)).toEqual([1, 2, 3])
-    for (const { faults } of results) expect(faults).toEqual(['the process that ran it ended: exit code 1'])
+    for (const { faults } of results) expect(faults).toEqual(["the seed's process exited: exit code 1"])
   })
 
   // SIGKILL cannot be forwarded, so the children must detect that their parent has exited.

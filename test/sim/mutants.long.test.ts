@@ -8,10 +8,10 @@ import { MIXES, runSeed } from '../../sim/world.ts'
 
 describe('a mutant is detected within a few seeds', () => {
   test.each([
-    ['early-clock', /^timeliness: .* before its instant/],
+    ['early-clock', /^timeliness: .* before its scheduled time/],
     ['no-sync', /^(completion|recurrence|strict|cancel|keys|limits): |the engine died/],
     ['lost-means-started', /^strict: .* is at-most-once, and was started at/],
-    ['timers-left', /^limits: \d+ timers were waiting/],
+    ['timers-left', /^limits: \d+ timers were still pending/],
   ])('%s', async (name, by) => {
     const mutants = MUTANTS.filter(mutant => mutant.name === name)
     for await (const { found } of hunt({ seed: 1, seeds: 5, minutes: 2 }, mutants)) {

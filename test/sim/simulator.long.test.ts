@@ -64,7 +64,7 @@ describe('the command line', () => {
     expect(code).toBe(1)
     expect(output.split('\n')[0]).toBe('seeds 7 to 7, 1 virtual minutes each, mix calm, mutant early-clock')
     expect(output).toContain('seed 7 FAILED:\n  - ')
-    expect(output).toMatch(/timeliness: .* before its instant/)
+    expect(output).toMatch(/timeliness: .* before its scheduled time/)
     const [, replay = ''] = /^replay: npm run sim -- (.*)$/m.exec(output) ?? []
     expect(replay.split(' ')).toEqual(['--seed', '7', ...run])
     const again = await simulate(...replay.split(' '))

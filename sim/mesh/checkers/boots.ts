@@ -44,7 +44,9 @@ export const boots: MeshChecker = {
       const end = history.views.at(-1)?.view.stores.find(({ store }) => store === start.store)
       const isLast = startOf(history, start.node, Number.POSITIVE_INFINITY)?.store === start.store
       if (isLast || end?.state === 'live') {
-        fail(`store ${start.store} of node ${start.node} went back to boot ${start.boot}, and nobody noticed`)
+        fail(
+          `store ${start.store} of node ${start.node} was rolled back to boot ${start.boot}, but no node detected it`,
+        )
       }
     }
   },

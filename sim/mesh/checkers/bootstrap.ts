@@ -17,7 +17,7 @@ export const singleBootstrap: MeshChecker = {
     }
     for (const { at, node, view } of history.views) {
       if (view.meshId === undefined || view.meshId === first?.meshId) continue
-      fail(`node ${node} shows mesh ${view.meshId} at ${seconds(at)}, and nobody has founded it`)
+      fail(`node ${node} reports mesh ${view.meshId} at ${seconds(at)}, but no node bootstrapped that mesh`)
     }
   },
 }

@@ -14,18 +14,19 @@ export const convergence: MeshChecker = {
   check({ tasks }, _plan, fail) {
     if (tasks === undefined || tasks.inspections.length === 0) return
     for (const [, why] of tasks.laggingRanges)
-      fail(`not within the bound of one view, while users went on: ${why}`, 'liveness')
+      fail(`no convergence in time under load, although the views agreed: ${why}`, 'liveness')
     // Recurring tasks keep running, so a change may be in flight during the final inspection.
     const inTheEnd = findUnconvergedRanges(tasks.inspections, true)
     const stillDiverged = findUnconvergedRanges(tasks.inspections, false, tasks.flow?.waiting)
     for (const [range, why] of tasks.unconvergedRanges) {
-      const later = stillDiverged.has(range) ? 'nor later' : 'but later'
+      const later = stillDiverged.has(range) ? 'still diverged' : 'converged later'
       fail(
-        `not within the bound after the views were at rest, ${later}: ${why}`,
+        `no convergence in time after the views settled (${later}): ${why}`,
         stillDiverged.has(range) ? 'safety' : 'liveness',
       )
     }
-    for (const [range, why] of inTheEnd) if (!tasks.unconvergedRanges.has(range)) fail(`in the end ${why}`)
+    for (const [range, why] of inTheEnd)
+      if (!tasks.unconvergedRanges.has(range)) fail(`in the final state, ${why}`)
   },
 }
 
@@ -61,13 +62,13 @@ function describeDivergence(
 ): string | undefined {
   const owners = stores.filter(({ owns }) => owns)
   if (owners.length !== 1) {
-    return owners.length === 0 ? 'nobody acts for it' : `${names(owners)} act for it`
+    return owners.length === 0 ? 'no node owns it' : `it has several owners: ${names(owners)}`
   }
   const left = stores.filter(({ isListed, records }) => !isListed && records.size > 0)
-  if (isEnd && left.length > 0) return `${names(left)} are not listed, and still have records`
+  if (isEnd && left.length > 0) return `${names(left)} are not replicas, but still have records`
   const listed = stores.filter(({ isListed }) => isListed)
-  if (listed.length === 0) return 'nobody is listed'
-  if (!owners.every(({ isListed }) => isListed)) return `${names(owners)} acts, and is not listed`
+  if (listed.length === 0) return 'it has no replicas'
+  if (!owners.every(({ isListed }) => isListed)) return `${names(owners)} owns it, but is not a replica`
   if (isEnd) return undefined
   const later = owners[0]?.waiting ?? NONE
   const first = listed[0] as Inspection
@@ -78,7 +79,7 @@ function describeDivergence(
     )
     if (differing.length === 0) continue
     const id = differing[0] as string
-    return `n${first.node} and n${other.node} differ in ${differing.length} records, one is ${id}:\n      ${first.records.get(id) ?? 'not there'}\n      ${other.records.get(id) ?? 'not there'}`
+    return `n${first.node} and n${other.node} differ in ${differing.length} records, for example ${id}:\n      ${first.records.get(id) ?? 'not there'}\n      ${other.records.get(id) ?? 'not there'}`
   }
   return undefined
 }

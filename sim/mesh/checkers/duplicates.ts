@@ -76,6 +76,6 @@ function checkDuplicate(
   const kind = hasCompleted(before) ? 'completed twice' : 'twice at once'
   if (reason !== undefined) return history.count(`duplicates, ${kind}: ${reason}`)
   fail(
-    `${attempt.runId} started on n${attempt.client} at ${seconds(attempt.startedAt)}; the attempt of ${seconds(before.startedAt)} on n${before.client} ${before.end === undefined ? 'still runs' : `is ${before.end}`}, and nothing was the matter\n${formatTimeline(history, taskLog)}`,
+    `${attempt.runId} started on n${attempt.client} at ${seconds(attempt.startedAt)}; the attempt of ${seconds(before.startedAt)} on n${before.client} ${before.end === undefined ? 'still runs' : `is ${before.end}`}, and no fault explains the duplicate\n${formatTimeline(history, taskLog)}`,
   )
 }

@@ -51,7 +51,7 @@ export const durability: MeshChecker = {
       plan.tasks !== undefined &&
       tasks.stories.size + (tasks.audit?.tasks.size ?? 0) + (tasks.timing?.entries.length ?? 0) === 0
     )
-      fail('nobody asked for anything')
+      fail('the workload scheduled no tasks')
   },
 }
 
@@ -67,7 +67,7 @@ function findLostWork(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTas
       lostOneShot(history, tasks, taskLog, finalState, schedule.at) ?? lostTrigger(history, tasks, taskLog)
     )
   if (schedule.max === undefined && !isOnAllReplicas(tasks, taskLog.id)) {
-    return `${taskLog.id} recurs, and ${describeReplicas(tasks, taskLog.id)}`
+    return `${taskLog.id} is a recurring task, but ${describeReplicas(tasks, taskLog.id)}`
   }
   return lostTrigger(history, tasks, taskLog)
 }
@@ -90,13 +90,13 @@ function lostOneShot(
   if (finalState.isPaused || due > history.endedAt + 5000) {
     if (attempts.length > 0 || isOnAllReplicas(tasks, taskLog.id)) return undefined
     if (mayHaveMisfired(history, tasks, finalState, instant)) return undefined
-    return `${taskLog.id} was acknowledged at ${seconds(finalState.ackAt)}, lies ahead, and ${describeReplicas(tasks, taskLog.id)}`
+    return `${taskLog.id} was acknowledged at ${seconds(finalState.ackAt)} and is not due yet, but ${describeReplicas(tasks, taskLog.id)}`
   }
   if (due > history.endedAt - END_MARGIN_MS) return undefined
   const triedAt = lastAttemptEndedAt(tasks, attempts)
   if (triedAt > history.endedAt - END_MARGIN_MS) {
     if (isOnAllReplicas(tasks, taskLog.id)) return undefined
-    return `${taskLog.id} is to be tried again after ${seconds(triedAt)}, and ${describeReplicas(tasks, taskLog.id)}`
+    return `${taskLog.id} awaits a retry after ${seconds(triedAt)}, but ${describeReplicas(tasks, taskLog.id)}`
   }
   const misfire = op.spec?.policy.misfire
   // A task that is resumed after its misfire threshold also counts as missed.
@@ -109,7 +109,7 @@ function lostOneShot(
     isOnAllReplicas(tasks, taskLog.id)
   )
     return undefined
-  return `${taskLog.id} was acknowledged at ${seconds(finalState.ackAt)}, due at ${seconds(due)}, and was not carried out`
+  return `${taskLog.id} was acknowledged at ${seconds(finalState.ackAt)} and due at ${seconds(due)}, but was not executed`
 }
 
 /**
@@ -174,7 +174,7 @@ function lostTrigger(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTask
     if (changed || due > history.endedAt - END_MARGIN_MS) continue
     if (mayHaveFinished(history, runs.get(run) ?? []) || isPoison(history, run)) continue
     if (unknownRunsOf(tasks, taskLog).includes(run)) continue
-    return `${run} was asked for by hand, acknowledged at ${seconds(op.ackAt)}, and was not carried out`
+    return `${run} was triggered manually and acknowledged at ${seconds(op.ackAt)}, but was not executed`
   }
   return undefined
 }
@@ -199,7 +199,7 @@ function lostKeyedTask(history: MeshHistory, taskLog: MeshTaskLog): string | und
     hasPoisonRun(history, taskLog)
   )
     return undefined
-  return `${taskLog.id} was made at ${seconds(creation.ackAt)}, and was never carried out`
+  return `${taskLog.id} was created at ${seconds(creation.ackAt)}, but was never executed`
 }
 
 /**
@@ -209,7 +209,7 @@ function lostKeyedTask(history: MeshHistory, taskLog: MeshTaskLog): string | und
 function lostFollowUp(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLog): string | undefined {
   const parentAttempts = taskLog.parent?.attempts ?? []
   if (taskLog.attempts.length > 0 && !parentAttempts.some(hasCompleted))
-    return `${taskLog.id} was started, and no run asked for it`
+    return `${taskLog.id} started, but no run scheduled it as a follow-up`
   const [parentAttempt] = parentAttempts
   const ofRun = parentAttempt?.story.attempts.filter(({ runId }) => runId === parentAttempt.runId) ?? []
   const last = ofRun
@@ -231,10 +231,10 @@ function lostFollowUp(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTas
   const due = Math.max(last.endedAt as number, instant)
   if (due > history.endedAt + 5000 && taskLog.attempts.length === 0) {
     if (isOnAllReplicas(tasks, taskLog.id)) return undefined
-    return `${taskLog.id} follows ${last.runId}, lies ahead, and ${describeReplicas(tasks, taskLog.id)}`
+    return `${taskLog.id} is a follow-up of ${last.runId} and is not due yet, but ${describeReplicas(tasks, taskLog.id)}`
   }
   if (due > history.endedAt - END_MARGIN_MS) return undefined
-  return `${taskLog.id} follows ${last.runId}, which completed at ${seconds(last.endedAt as number)}, and was not carried out`
+  return `${taskLog.id} is a follow-up of ${last.runId}, which completed at ${seconds(last.endedAt as number)}, but was not executed`
 }
 
 /**
@@ -318,8 +318,8 @@ function isOnAllReplicas({ inspections }: TaskHistory, id: string): boolean {
 
 function describeReplicas({ inspections }: TaskHistory, id: string): string {
   const holders = inspections.filter(({ records }) => records.has(id))
-  if (holders.length === 0) return 'no store has it'
+  if (holders.length === 0) return 'no member stores it'
   const { range } = holders[0] as (typeof holders)[0]
   const listed = inspections.filter(each => each.range === range && each.isListed)
-  return `of n${listed.map(({ node }) => node).join(' n')} only n${holders.map(({ node }) => node).join(' n')} have it`
+  return `of the replicas n${listed.map(({ node }) => node).join(' n')}, only n${holders.map(({ node }) => node).join(' n')} store it`
 }

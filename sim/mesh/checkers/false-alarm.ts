@@ -13,7 +13,7 @@ export function falseAlarm(windowMs: number): MeshChecker {
       for (const { at, node, about, state, healthyMs, excuse } of history.alarms) {
         if (healthyMs === undefined || healthyMs < windowMs || excuse !== undefined) continue
         fail(
-          `node ${node} held node ${about} for ${state} at ${seconds(at)}, which had been healthy for ${seconds(healthyMs)}`,
+          `node ${node} marked node ${about} as ${state} at ${seconds(at)}, although that node had been healthy for ${seconds(healthyMs)}`,
           'liveness',
         )
       }

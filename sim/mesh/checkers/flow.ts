@@ -49,7 +49,7 @@ export const flow: MeshChecker = {
       if (!mustHaveRun || entries.some(({ isCompleted }) => isCompleted) || hasPoisonRun(history, taskLog))
         continue
       fail(
-        `${taskLog.id} of ${handler} was not carried out\n${formatFlowTimeline(history, flowHistory, [taskLog.id])}`,
+        `${taskLog.id} of ${handler} was not executed\n${formatFlowTimeline(history, flowHistory, [taskLog.id])}`,
       )
     }
   },
@@ -85,7 +85,7 @@ function* orderViolations(
       const reason = isStrict ? undefined : explainSplitBrain(history, [...nodes, ...owners], since, entry.at)
       history.count(`overtaken: ${reason ?? 'no reason'}`)
       if (reason !== undefined) continue
-      yield `${taskLog.id} of ${tenant} began at ${seconds(entry.at)} on n${entry.node}, and ${id}, which is before it, had not completed\n${formatFlowTimeline(history, flowHistory, [id, taskLog.id])}`
+      yield `${taskLog.id} of ${tenant} began at ${seconds(entry.at)} on n${entry.node}, before its predecessor ${id} had completed\n${formatFlowTimeline(history, flowHistory, [id, taskLog.id])}`
     }
   }
 }
@@ -99,7 +99,7 @@ function* concurrencyViolations(history: MeshHistory, flowHistory: FlowHistory):
     history.count('runs under limits')
     if (together.length <= PACED_MAX && ofTenant.length <= PACED_TENANT_MAX) continue
     const ids = together.map(({ taskId }) => taskId)
-    yield `${together.length} runs under a limit of ${PACED_MAX}, ${ofTenant.length} of tenant ${entry.tenant}, at ${seconds(entry.at)}\n${formatFlowTimeline(history, flowHistory, ids)}`
+    yield `${together.length} concurrent runs under a limit of ${PACED_MAX}, ${ofTenant.length} of tenant ${entry.tenant}, at ${seconds(entry.at)}\n${formatFlowTimeline(history, flowHistory, ids)}`
   }
 }
 
@@ -116,7 +116,7 @@ function* rateViolations(history: MeshHistory, flowHistory: FlowHistory): Iterab
       )
     if (recent.length <= max) continue
     const ids = recent.map(({ taskId }) => taskId)
-    yield `${recent.length} runs began until ${seconds(entry.at)}, under a rate of ${max} in ${periodMs} ms\n${formatFlowTimeline(history, flowHistory, ids)}`
+    yield `${recent.length} runs started in the window up to ${seconds(entry.at)}, despite a rate limit of ${max} in ${periodMs} ms\n${formatFlowTimeline(history, flowHistory, ids)}`
   }
 }
 
@@ -160,7 +160,7 @@ function formatFlowTimeline(
   const lines = entries
     .filter(({ taskId }) => ids.includes(taskId))
     .flatMap(({ taskId, node, attempt, at, endedAt, isCompleted }) => [
-      { at, text: `n${node} enters ${taskId}, attempt ${attempt}` },
+      { at, text: `n${node} invokes ${taskId}, attempt ${attempt}` },
       ...(endedAt === Number.POSITIVE_INFINITY
         ? []
         : [{ at: endedAt, text: `n${node} ${isCompleted ? 'completes' : 'fails in'} ${taskId}` }]),

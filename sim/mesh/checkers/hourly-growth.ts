@@ -38,7 +38,7 @@ export function findLeaks(hours: readonly HourlySample[]): string[] {
 
 /** Groups the samples by process, omitting processes with too few samples. */
 export function longLivedProcesses(hours: readonly HourlySample[]): Map<string, HourlySample[]> {
-  const lives = Map.groupBy(hours, ({ node, boot }) => `n${node} in its life ${boot}`)
+  const lives = Map.groupBy(hours, ({ node, boot }) => `n${node} in boot ${boot}`)
   return new Map([...lives].filter(([, own]) => own.length >= HOURS_MIN))
 }
 

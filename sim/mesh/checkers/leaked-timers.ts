@@ -5,6 +5,7 @@ import type { MeshChecker } from './checker.ts'
 export const noLeakedTimers: MeshChecker = {
   name: 'quiet',
   check(history, _plan, fail) {
-    if (history.timersLeft > 0) fail(`${history.timersLeft} timers ran on after an orderly stop`)
+    if (history.timersLeft > 0)
+      fail(`${history.timersLeft} timers were still pending after a graceful shutdown`)
   },
 }

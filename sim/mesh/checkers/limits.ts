@@ -27,20 +27,22 @@ export const limits: MeshChecker = {
     for (const gauge of gauges) {
       const { node, at, timers, connections, queued, running, takesWork, withoutWorker } = gauge
       const others = new Set(gauges.map(each => each.node)).size - 1
-      const name = `n${node} at ${seconds(at)}, though all is well,`
+      const name = `n${node} at ${seconds(at)}, with no active fault,`
       if (timers > TIMERS_MAX) fail(`${name} has ${timers} timers`)
-      if (connections > others) fail(`${name} has ${connections} connections with ${others} others`)
-      if (queued > QUEUED_MAX) fail(`${name} has ${queued} runs that wait`, 'liveness')
-      if (running > RUNNING_MAX) fail(`${name} has ${running} attempts under way`)
-      if (!takesWork && !wasFull(history, node, at)) fail(`${name} takes no work`, 'liveness')
+      if (connections > others) fail(`${name} has ${connections} connections for ${others} peers`)
+      if (queued > QUEUED_MAX) fail(`${name} has ${queued} queued runs`, 'liveness')
+      if (running > RUNNING_MAX) fail(`${name} has ${running} attempts in flight`)
+      if (!takesWork && !wasFull(history, node, at)) fail(`${name} is not ready`, 'liveness')
       if (withoutWorker.length > 0)
-        fail(`${name} finds nobody for runs of ${withoutWorker.join(' ')}`, 'liveness')
+        fail(`${name} finds no worker for runs of ${withoutWorker.join(' ')}`, 'liveness')
     }
     for (const [node, [first, last]] of firstAndLastSamples(history)) {
       const more = last.timers - first.timers
       history.recordMax('timers at rest max', last.timers)
       if (more > GROWTH_MAX)
-        fail(`n${node} has ${more} timers more than ${seconds(last.at - first.at)} ago, and nothing happened`)
+        fail(
+          `n${node} has ${more} more timers than ${seconds(last.at - first.at)} ago, although no fault occurred`,
+        )
     }
     for (const growth of findLeaks(history.tasks?.hours ?? [])) fail(growth)
   },

@@ -13,7 +13,8 @@ export const oneView: MeshChecker = {
   name: 'one-view',
   check(history, plan, fail) {
     if (history.agreedAt === undefined) {
-      if (!plan.isCrowded) fail(`no one view after healing:\n${history.disagreement}`, 'liveness')
+      if (!plan.isCrowded)
+        fail(`the nodes did not agree on a view after recovery:\n${history.disagreement}`, 'liveness')
       return
     }
     // A graceful restart waits for its handlers, so it can finish after the fault phase has ended.
@@ -27,10 +28,7 @@ export const oneView: MeshChecker = {
       const change = worstChange(before, view)
       // The change from `away` to `gone` is allowed, because it is caused by a timeout alone.
       if (change !== undefined && change !== 'gone') {
-        fail(
-          `node ${node} saw another view at ${seconds(at)}, though nothing had happened for a while`,
-          'liveness',
-        )
+        fail(`node ${node} changed its view at ${seconds(at)} without a recent fault`, 'liveness')
       }
     }
   },

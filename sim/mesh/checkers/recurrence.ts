@@ -71,7 +71,7 @@ function findExtraRun(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTas
     let isKnown = false
     for (let by = 0; by <= moved; by++) isKnown ||= known.has(instant - by)
     if (!isKnown)
-      return `${runId} is at none of the instants of its schedule ${JSON.stringify(specs.at(-1)?.schedule)}`
+      return `${runId} is not an occurrence of its schedule ${JSON.stringify(specs.at(-1)?.schedule)}`
   }
   return undefined
 }
@@ -124,8 +124,8 @@ function findMissedOccurrence(
       !areAllAlternativesMissing(history, tasks, calendars, { instant, from, ran })
     for (let by = 0; by <= COLLISION_SHIFT_MS; by++) hasRun ||= ran.has(instant + by)
     if (!hasRun && instant < pausedFrom) {
-      const how = hadFault ? 'never caught up' : 'passed over'
-      return `${taskLog.id} was due at ${seconds(due)}, and that was ${how}; its schedule is ${JSON.stringify(schedule)}`
+      const how = hadFault ? 'never caught up' : 'skipped'
+      return `${taskLog.id} was due at ${seconds(due)}, but that occurrence was ${how}; its schedule is ${JSON.stringify(schedule)}`
     }
   }
   return undefined
@@ -222,7 +222,7 @@ function findExcessRuns(history: MeshHistory, tasks: TaskHistory, taskLog: MeshT
   }
   const { max } = schedule
   return max !== undefined && count > max
-    ? `${taskLog.id} has ${count} occurrences, its max is ${max}`
+    ? `${taskLog.id} has ${count} occurrences, but its max is ${max}`
     : undefined
 }
 

@@ -36,7 +36,7 @@ export const requests: MeshChecker = {
         const reason = isStrict ? undefined : creation && explainDoubleCreation(history, creation)
         if (reason === undefined) {
           fail(
-            `${taskLog.id} was created once, and has lived ${generations.size} times\n${formatTimeline(history, taskLog)}`,
+            `${taskLog.id} was created once, but has ${generations.size} generations\n${formatTimeline(history, taskLog)}`,
           )
           continue
         }

@@ -29,7 +29,8 @@ export const pastRuns: MeshChecker = {
       const end = `${id} ${state} ${endedAt} ${attempt}`
       if (seen.has(end)) fail(`${id} is listed twice as ${state} at ${endedAt}`)
       seen.add(end)
-      if (endedAt === null || endedAt > before) fail(`${id} ended at ${endedAt}, and stands behind ${before}`)
+      if (endedAt === null || endedAt > before)
+        fail(`${id} ended at ${endedAt}, but is listed after an older run that ended at ${before}`)
       before = endedAt ?? before
       if (isWorkflowRun(run) || FLOW_HANDLERS.includes(run.name) || run.name === TIMED_HANDLER) continue
       if (AUDIT_HANDLERS.includes(run.name)) continue
@@ -48,7 +49,7 @@ export const pastRuns: MeshChecker = {
         listed.delete(run)
         if (states?.has('completed') === true && !attempts.some(mayHaveCompleted))
           fail(
-            `${run} is listed as completed, and no handler completed it\n${formatTimeline(history, taskLog)}`,
+            `${run} is listed as completed, but no handler completed it\n${formatTimeline(history, taskLog)}`,
           )
         const done = attempts.find(hasCompleted)
         const why = tasks.explanations.get(run)
@@ -64,13 +65,13 @@ export const pastRuns: MeshChecker = {
           )
         if (states === undefined && done !== undefined && mustBeRecorded(history, done)) {
           history.count('past runs missing')
-          fail(`${run} completed, and is not listed\n${formatTimeline(history, taskLog)}`)
+          fail(`${run} completed, but is not listed in the run history\n${formatTimeline(history, taskLog)}`)
         }
       }
     }
     for (const [run, states] of listed)
       if (states.has('completed') && !startedRuns.has(withoutGeneration(run)))
-        fail(`${run} is listed as completed, and no handler had it`)
+        fail(`${run} is listed as completed, but no handler was invoked for it`)
     history.count('past runs', tasks.pastRuns.length)
   },
 }

@@ -99,7 +99,7 @@ function checkTrip(log: SagaLog, { story }: SagaTask, { bookings }: Trip): strin
   history.count('sagas, cancelled')
   const [firstUndo] = log.notes('begins', /^undo /)
   const late = log.notes('begins', /^book /).find(({ at }) => firstUndo !== undefined && at > firstUndo.at)
-  if (late !== undefined) return log.unexplained(`does ${late.key} after an undo`, late.at)
+  if (late !== undefined) return log.unexplained(`executes ${late.key} after a compensation`, late.at)
   let before = log.notes('ends', 'unlock')[0]
   for (let at = bookings.length - 1; at >= 0; at--) {
     const key = `book ${at}`
@@ -112,11 +112,11 @@ function checkTrip(log: SagaLog, { story }: SagaTask, { bookings }: Trip): strin
     if (undone === undefined && !isGiven && log.hadCrashOrFailover(since, replicatedBy(history, done.at)))
       continue
     if (undone === undefined)
-      return log.unexplained(`has not undone ${key}`, cancelledAt + STEP_REPORT_MS_MAX)
+      return log.unexplained(`has not compensated ${key}`, cancelledAt + STEP_REPORT_MS_MAX)
     if (before === undefined && at === bookings.length - 1)
       return log.unexplained('has not unlocked', undone.at)
     if (before !== undefined && undone.at < before.at)
-      return log.unexplained(`has undone ${key} before ${before.key}`, before.at)
+      return log.unexplained(`has compensated ${key} before ${before.key}`, before.at)
     history.count('sagas, undone steps')
     before = undone
   }
@@ -135,15 +135,16 @@ function checkBatch(
     const given = log.notes('given', itemKey(n))
     const values = returned.map(({ value }) => value.split(' ')[n])
     const unexpected = values.find(value => !given.some(note => note.value === value))
-    if (unexpected !== undefined) return `got ${unexpected} for item ${n}, which none of that has done`
+    if (unexpected !== undefined)
+      return `got ${unexpected} for item ${n}, but no execution of that item returned it`
     // Children that were unfinished when their parent failed are cancelled, and restart from the beginning.
     const again = log.notes('begins', itemKey(n)).find(({ at }) => at > (given[0]?.at ?? at))
-    const why = again && abandonMs === 0 && log.unexplained(`has done item ${n} again`, again.at)
+    const why = again && abandonMs === 0 && log.unexplained(`has executed item ${n} again`, again.at)
     if (typeof why === 'string') return why
   }
   const lastAt = Math.max(...entries.map(({ at }) => at))
   if (returned.length > 0) history.count('sagas, batches')
-  if (wasStuck && history.injectedFaults.length === 0) return 'did not go on by the retries of its user'
+  if (wasStuck && history.injectedFaults.length === 0) return 'did not resume after manual retries'
   const isLate = waitsForClock(history, lastAt)
   return returned.length > 0 || isLate || log.failedByCrashes ? undefined : UNFINISHED
 }

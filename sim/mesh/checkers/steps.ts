@@ -105,9 +105,9 @@ function findRepeatedStep(history: MeshHistory, entries: readonly WorkflowInvoca
       history.count(`steps, ${isAgain ? 'done twice' : 'given otherwise'}: ${reason ?? 'no reason'}`)
       if (reason !== undefined) continue
       const what = isAgain
-        ? 'was done again'
-        : `gave ${value}, and ${before.note.value} at ${seconds(before.note.at)}`
-      return `step ${key} ${what} by the attempt of ${seconds(entry.at)} on n${entry.node}`
+        ? 'was executed again'
+        : `returned ${value} instead of ${before.note.value} (returned at ${seconds(before.note.at)})`
+      return `step ${key} ${what} in the attempt of ${seconds(entry.at)} on n${entry.node}`
     }
     // Attempts can overlap, so the next attempt must only reproduce step results from before its start.
     const next = entries[at + 1]
@@ -163,7 +163,8 @@ function findUnknownChildResult(
     const unexpected = value
       .split(', ')
       .find(each => each !== POISON_RESULT && !producedValues.has(each.replace(/^part /, '')))
-    if (unexpected !== undefined) return `its child tasks gave ${unexpected} for ${key}, which none has done`
+    if (unexpected !== undefined)
+      return `received ${unexpected} for ${key}, but no child task returned that value`
   }
   return undefined
 }
@@ -233,7 +234,7 @@ export function formatStepTimeline(
   const lines = entries
     .filter(({ taskId }) => taskId === id || taskId.startsWith(`${id}@`))
     .flatMap(({ taskId, node, attempt, round, at, notes }) => [
-      { at, text: `n${node} enters ${taskId}, attempt ${attempt}, round ${round}` },
+      { at, text: `n${node} invokes ${taskId}, attempt ${attempt}, round ${round}` },
       ...notes.map(note => ({ at: note.at, text: `n${node} ${note.kind} ${note.key} ${note.value}` })),
     ])
   return `${script === undefined ? '' : `      ${script}\n`}${formatTimeline(history, taskLog ?? newTaskLog(id), lines)}`

@@ -50,7 +50,7 @@ function checkAttempts(
   const fences = attempts.map(({ fence }) => fence)
   const violation = fenceViolation(attempts)
   if (violation !== undefined) return violation
-  if (new Set(fences).size < fences.length) return 'two attempts have one fence'
+  if (new Set(fences).size < fences.length) return 'two attempts have the same fence'
   if (guarantee === 'at-most-once')
     return attempts.length > 1 ? `was started ${attempts.length} times` : undefined
   // A failed run can be retried manually, but a completed run cannot.
@@ -58,7 +58,7 @@ function checkAttempts(
   const [endedAt = Number.POSITIVE_INFINITY] = accepted
   const late = attempts.find(({ startedAt }) => startedAt > endedAt + IN_FLIGHT_MS)
   if (late === undefined) return undefined
-  return `started on n${late.client} at ${seconds(late.startedAt)}, though its end counted at ${seconds(endedAt)}`
+  return `started on n${late.client} at ${seconds(late.startedAt)}, although its outcome was committed at ${seconds(endedAt)}`
 }
 
 function checkOutcome(

@@ -38,7 +38,7 @@ function earlyStart(tasks: TaskHistory, taskLog: MeshTaskLog): string | undefine
   for (const { runId, instant, client, startedAt } of taskLog.attempts) {
     const wall = Math.floor(highestClockReading(tasks, startedAt))
     if (instant > wall + grace)
-      return `${runId} started on n${client} at ${seconds(startedAt)}, ${instant - wall} ms before its instant`
+      return `${runId} started on n${client} at ${seconds(startedAt)}, ${instant - wall} ms before its scheduled time`
   }
   return undefined
 }
@@ -64,8 +64,7 @@ function lateStart(history: MeshHistory, tasks: TaskHistory, taskLog: MeshTaskLo
     const late = first.startedAt - due
     if (late <= 0 || hadAnyFault(history, due - SETTLE_MS, first.startedAt)) continue
     history.recordMax('lateness max, ms', Math.ceil(late))
-    if (late > LATE_MS_MAX)
-      return `${runId} started ${late.toFixed(0)} ms late, and nothing was the matter for long`
+    if (late > LATE_MS_MAX) return `${runId} started ${late.toFixed(0)} ms late without a recent fault`
   }
   return undefined
 }

@@ -34,12 +34,12 @@ export const freeze: MeshChecker = {
       )
       if (entry !== undefined)
         fail(
-          `${describeInvocation(entry)}, though the mesh was still from ${seconds(from)} to ${seconds(to)}`,
+          `${describeInvocation(entry)}, although the mesh was frozen from ${seconds(from)} to ${seconds(to)}`,
         )
     }
     const last = timingHistory.entries.at(-1)
     if (last !== undefined && isOverdue(history, last.at))
-      fail(`nothing has begun since ${describeInvocation(last)}`, 'liveness')
+      fail(`no run has started since ${describeInvocation(last)}`, 'liveness')
   },
 }
 
@@ -65,7 +65,7 @@ export const skip: MeshChecker = {
           fail(`${describeInvocation(entry)}, though it was skipped at ${seconds(answeredAt)}`)
       }
       if (isOverdue(history, entries.at(-1)?.at ?? 0) && !hasPoisonRun(history, { id: task }))
-        fail(`${task} has not gone on after its skips`, 'liveness')
+        fail(`${task} did not resume after its skipped occurrences`, 'liveness')
     }
   },
 }
@@ -89,7 +89,7 @@ export const backfill: MeshChecker = {
       history.count('instants backfilled', byInstant.size)
       for (const [instant, all] of byInstant) {
         if (!requests.some(({ since, until }) => since <= instant && instant <= until))
-          fail(`${describeInvocation(all[0])}, which nobody has asked for`)
+          fail(`${describeInvocation(all[0])}, but no backfill requested it`)
         for (const text of duplicateViolations(history, all)) fail(text)
       }
       const isOver = (at: number): boolean =>
@@ -99,7 +99,9 @@ export const backfill: MeshChecker = {
         const isDue = made !== undefined && isOverdue(history, made.at)
         const missing = isDue ? made.all.find(at => !isOver(at)) : undefined
         if (missing !== undefined)
-          fail(`instant ${missing} of ${task}, answered at ${seconds(made?.at ?? 0)}, has not completed`)
+          fail(
+            `occurrence ${missing} of ${task}, acknowledged at ${seconds(made?.at ?? 0)}, has not completed`,
+          )
         const firsts = (made?.fresh ?? []).flatMap(at => byInstant.get(at)?.[0] ?? [])
         for (const [i, entry] of firsts.entries()) {
           // Occurrences that hold concurrency slots at the same time may start in any order.
@@ -121,7 +123,7 @@ export const backfill: MeshChecker = {
           together.length > (requests[0]?.concurrency ?? 1) &&
           reasonForTwoOwners(history, together, Math.min(...together.map(({ at }) => at))) === undefined
         )
-          fail(`${describeInvocation(entry)}, as one of ${together.length} at a time`)
+          fail(`${describeInvocation(entry)}, as one of ${together.length} concurrent runs`)
       }
     }
   },
@@ -173,7 +175,7 @@ function* gateViolations(
   if (state !== undefined && state !== 'completed')
     yield `${describeInvocation(first)}, though ${check} is ${state}${details}`
   else if (attempts.length === 0 || latestAttempt(attempts).completedAt > first.at)
-    yield `${describeInvocation(first)}, before the completion of ${check} that counts${details}`
+    yield `${describeInvocation(first)}, before the committed completion of ${check}${details}`
   if (second !== undefined)
     yield `${describeInvocation(second)}, as a second run for one completion of ${check}${details}`
   else yield* duplicateViolations(history, timingHistory.invocationsOf(release))
@@ -219,7 +221,7 @@ function* dependencyViolations(
       [id, ...all].includes(task) && (history.tasks?.toMonotonic(endedAt ?? 0) ?? 0) > since,
   )
   if (to === Number.POSITIVE_INFINITY && isOverdue(history, dueAt) && !isHeldUp)
-    yield `${id} has not run, though all that it waits for had completed by ${seconds(dueAt)}`
+    yield `${id} has not run, although all its dependencies had completed by ${seconds(dueAt)}`
 }
 
 /** Reports unexplained duplicates among the invocations of one run. */
@@ -252,7 +254,7 @@ function* strictViolations(history: MeshHistory, entries: readonly TimedInvocati
     yield `two attempts of ${last.run} have the same fence`
   const end = history.tasks?.accepted.find(({ runId, state }) => runId === last.run && state === 'completed')
   if (end !== undefined && end.at < last.at)
-    yield `${describeInvocation(last)}, after its completion counted at ${seconds(end.at)}`
+    yield `${describeInvocation(last)}, after its completion was committed at ${seconds(end.at)}`
 }
 
 /** The attempt with the highest fence, or the latest attempt of an at-least-once run. */

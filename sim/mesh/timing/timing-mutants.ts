@@ -24,7 +24,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'skip-in-memory',
-    'the owner has a skip in its memory, and writes the definition without it',
+    'the owner keeps a skip in memory, but stores the definition without it',
     TaskStore.prototype,
     'created',
     created => {
@@ -45,7 +45,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'backfill-forgotten',
-    'an instant that was backfilled is forgotten once it has completed',
+    'a backfilled occurrence is forgotten once it has completed',
     RunWriter.prototype,
     'journal',
     journal => {
@@ -59,7 +59,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'completion-reused',
-    'what the last run has taken counts once more, beside a new completion of another task',
+    'a completion that the last run consumed is counted again when another task completes',
     MarkerIndex.prototype,
     'of',
     of => {
@@ -78,7 +78,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
   ),
   patched(
     'completion-told-later',
-    'a completion is told to those that wait for it a little after it is written, and not with it',
+    'dependent tasks are notified after a completion is written, instead of in the same write',
     RunWriter.prototype,
     'writeWithFollowUps',
     (writeWith, { clock }) => {

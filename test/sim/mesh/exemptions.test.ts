@@ -132,7 +132,7 @@ test('a completion that loses to a cancellation or a newer attempt triggers noth
   ran('b', 31_000, { fence: '1' })
   expect(failures(when)).toEqual([])
   ran('a', 30_900, { instant: 9900, fence: '2', node: 1 })
-  expect(failures(when)).toEqual([expect.stringContaining('before the completion of a that counts')])
+  expect(failures(when)).toEqual([expect.stringContaining('before the committed completion of a')])
   gate.isCancelled = true
   expect(failures(when)).toEqual([expect.stringContaining('though a is cancelled')])
 })

@@ -19,7 +19,7 @@ function held(name: string, counts: readonly number[], boots: readonly number[] 
 }
 
 test('findLeaks reports a collection that keeps growing', () => {
-  const text = 'n1 in its life 1 has more Some.#map from hour to hour: '
+  const text = 'n1 in boot 1 has more Some.#map from hour to hour: '
   expect(findLeaks(held('Some.#map', [0, 3, 6, 9, 12]))).toEqual([`${text}0 3 6 9 12`])
   const counts = [100, 105, 105, 130, 130, 131]
   expect(findLeaks(held('Some.#map', counts))).toEqual([`${text}${counts.join(' ')}`])
@@ -38,7 +38,7 @@ test('findLeaks needs enough samples from the same process', () => {
   expect(findLeaks(held('Some.#map', counts, [1, 1, 1, 2, 2, 2]))).toEqual([])
   expect(findLeaks(held('Some.#map', counts.slice(0, 4)))).toEqual([])
   expect([...longLivedProcesses(held('Some.#map', counts, [1, 2, 2, 2, 2, 2])).keys()]).toEqual([
-    'n1 in its life 2',
+    'n1 in boot 2',
   ])
 })
 
@@ -56,5 +56,5 @@ test('the limits checker reports hourly growth', () => {
   history.tasks.hours.push(...held('timers', [5, 10, 15, 20, 25]))
   const said: string[] = []
   limits.check(history, planMesh({ seed: 1, mix: 'task-calm', minutes: 300 }), text => said.push(text))
-  expect(said).toEqual(['n1 in its life 1 has more timers from hour to hour: 5 10 15 20 25'])
+  expect(said).toEqual(['n1 in boot 1 has more timers from hour to hour: 5 10 15 20 25'])
 })

@@ -21,10 +21,10 @@ function ofOneNode(expected: RegExp): Runner {
 
 describe('a single-node mutant is detected within a few seeds', () => {
   test.each([
-    ['early-fire', /^timeliness: .* before its instant/],
-    ['no-sync', /^durability: .* (was not carried out|no store has it)/],
-    ['follow-ups-dropped', /^durability: .* follows .* was not carried out/],
-    ['freeze-forgotten', /^freeze: .* though the mesh was still/],
+    ['early-fire', /^timeliness: .* before its scheduled time/],
+    ['no-sync', /^durability: .* (was not executed|no member stores it)/],
+    ['follow-ups-dropped', /^durability: .* is a follow-up of .* was not executed/],
+    ['freeze-forgotten', /^freeze: .* although the mesh was frozen/],
     ['skip-in-memory', /^skip: .* though it was skipped/],
     ['backfill-forgotten', /^backfill: .* after /],
     ['completion-reused', /^when: .* as run \d, after/],
@@ -49,10 +49,10 @@ describe('a workload with many steps, sagas and repeated calls', () => {
   })
 
   test.each([
-    ['message-taken-twice', /^steps: .* (received|done again|gave)/],
+    ['message-taken-twice', /^steps: .* (received|executed again|instead of)/],
     ['child-end-untold', /^steps: .* has not ended/],
-    ['late-step-dropped', /^sagas: .* has not undone/],
-    ['failed-child-anew', /^sagas: .* has done item \d again/],
+    ['late-step-dropped', /^sagas: .* has not compensated/],
+    ['failed-child-anew', /^sagas: .* has executed item \d again/],
     ['requests-forgotten', /^(requests|cancel|duplicates|durability): /],
   ])('exposes %s', async (name, by) => {
     const { faults } = await runPlan(plan, { ...run, mutant: findMeshMutant(name) })

@@ -162,7 +162,7 @@ describe('durability', () => {
   test('a poison run must be listed, must have been invoked, and needs two crashes', () => {
     const op = oneShot('a', 1000, 20_000)
     for (const node of [0, 1]) history.ends.push({ at: 21_000, node })
-    expect(judged(durability)).toEqual([expect.stringContaining('was not carried out')])
+    expect(judged(durability)).toEqual([expect.stringContaining('was not executed')])
     tasks.pastRuns = [
       { id: 'a@20000', task: 'a', scheduledAt: 20_000, error: { name: 'SetAside' } } as RunView,
     ]
@@ -203,7 +203,7 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
     oneShot('b', 1000, 20_000)
     expect(judged(durability)).toEqual([
-      'b was acknowledged at 1.005 s, due at 20.000 s, and was not carried out',
+      'b was acknowledged at 1.005 s and due at 20.000 s, but was not executed',
     ])
   })
 
@@ -230,7 +230,7 @@ describe('durability', () => {
       spec: spec(schedule),
       outcome: 'created',
     })
-    expect(judged(durability)).toEqual(['key was made at 1.005 s, and was never carried out'])
+    expect(judged(durability)).toEqual(['key was created at 1.005 s, but was never executed'])
     const failed = ran(op, 20_001, { end: 'failed' })
     expect(judged(durability)).toHaveLength(1)
     failed.endedWall = 20_011 + 500_000
@@ -273,10 +273,12 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
     tasks.inspections = [looked(0, 3, { records: has }), looked(1, 3), looked(2, 4)]
     expect(judged(durability)).toEqual([
-      'a was acknowledged at 1.005 s, lies ahead, and of n0 n1 only n0 have it',
+      'a was acknowledged at 1.005 s and is not due yet, but of the replicas n0 n1, only n0 store it',
     ])
     tasks.inspections = [looked(0, 3), looked(1, 3)]
-    expect(judged(durability)).toEqual(['a was acknowledged at 1.005 s, lies ahead, and no store has it'])
+    expect(judged(durability)).toEqual([
+      'a was acknowledged at 1.005 s and is not due yet, but no member stores it',
+    ])
   })
 
   test('misfire skip may skip an occurrence of a task that is resumed late', () => {
@@ -300,7 +302,9 @@ describe('durability', () => {
     strike('crash', 9000, 81_000)
     expect(judged(durability)).toEqual([])
     pause.answer = { firm: true }
-    expect(judged(durability)).toEqual(['a was acknowledged at 1.005 s, lies ahead, and no store has it'])
+    expect(judged(durability)).toEqual([
+      'a was acknowledged at 1.005 s and is not due yet, but no member stores it',
+    ])
     pause.answer = { firm: false }
     Object.assign(op, { spec: spec(schedule) })
     expect(judged(durability)).toHaveLength(1)
@@ -350,7 +354,9 @@ describe('durability', () => {
     expect(judged(durability)).toHaveLength(1)
     history.ends.length = 0
     oneShot('b', 50_000, at)
-    expect(judged(durability)).toEqual(['b was acknowledged at 50.005 s, lies ahead, and no store has it'])
+    expect(judged(durability)).toEqual([
+      'b was acknowledged at 50.005 s and is not due yet, but no member stores it',
+    ])
   })
 
   test('a retry delayed by a fast clock requires the task to stay stored', () => {
@@ -358,11 +364,11 @@ describe('durability', () => {
     const failed = ran(op, 20_001, { end: 'failed', endedWall: 20_011 })
     tasks.inspections = [looked(0, 3, { records: new Map([['a', '…']]) }), looked(1, 3)]
     expect(judged(durability)).toEqual([
-      'a was acknowledged at 1.005 s, due at 20.000 s, and was not carried out',
+      'a was acknowledged at 1.005 s and due at 20.000 s, but was not executed',
     ])
     failed.endedWall = ENDED_AT + 50_000
     expect(judged(durability)).toEqual([
-      'a is to be tried again after 350.000 s, and of n0 n1 only n0 have it',
+      'a awaits a retry after 350.000 s, but of the replicas n0 n1, only n0 store it',
     ])
     tasks.inspections = [looked(0, 3, { records: new Map([['a', '…']]) })]
     expect(judged(durability)).toEqual([])
@@ -373,14 +379,14 @@ describe('durability', () => {
     const op = call(tasks.taskLog('a'), 'schedule', 1000, { spec: spec(schedule) })
     ran(op, 5000)
     tasks.inspections = [looked(0, 3)]
-    expect(judged(durability)).toEqual(['a recurs, and no store has it'])
+    expect(judged(durability)).toEqual(['a is a recurring task, but no member stores it'])
   })
 
   test('an acknowledged manual run must execute', () => {
     const op = oneShot('a', 1000, ENDED_AT + 60_000)
     call(op.story as MeshTaskLog, 'trigger', 30_000, { answer: { run: 'a@30001' } })
     expect(judged(durability)).toEqual([
-      'a@30001 was asked for by hand, acknowledged at 30.005 s, and was not carried out',
+      'a@30001 was triggered manually and acknowledged at 30.005 s, but was not executed',
     ])
     ran(op, 30_010, { instant: 30_001 })
     expect(judged(durability)).toEqual([])
@@ -430,7 +436,7 @@ describe('durability', () => {
     const story = tasks.taskLog(`${maker.runId}/0`)
     const child = spec({ kind: 'at', at: 20_010 })
     story.parent = { runId: maker.runId, spec: child, attempts: [maker] }
-    expect(judged(durability)[0]).toMatch(/^a@20000\/0 follows a@20000, .* and was not carried out$/)
+    expect(judged(durability)[0]).toMatch(/^a@20000\/0 is a follow-up of a@20000, .* but was not executed$/)
     // The worker is on another node, so the outcome arrives after the cancel.
     const cancelled = call(maker.story as MeshTaskLog, 'cancel', (maker.endedAt as number) + 20)
     expect(judged(durability)).toHaveLength(1)
@@ -441,7 +447,7 @@ describe('durability', () => {
     story.attempts.push(run)
     expect(judged(durability)).toEqual([])
     maker.end = 'killed'
-    expect(judged(durability)).toContain('a@20000/0 was started, and no run asked for it')
+    expect(judged(durability)).toContain('a@20000/0 started, but no run scheduled it as a follow-up')
   })
 
   test('a lost completion is not repeated after its task was replaced', () => {
@@ -476,7 +482,7 @@ describe('durability', () => {
     const { runId } = maker
     tasks.taskLog(`${runId}/0`).parent = { runId, spec: spec({ kind: 'at', at: 20_010 }), attempts: [maker] }
     listed('a@19000', 'unknown')
-    expect(judged(durability)[0]).toMatch(/^a@20000\/0 follows a@20000, .* and was not carried out$/)
+    expect(judged(durability)[0]).toMatch(/^a@20000\/0 is a follow-up of a@20000, .* but was not executed$/)
     listed(runId, 'unknown')
     expect(judged(durability)).toEqual([])
     tasks.accepted.push({ at: 20_020, node: 0, runId, state: 'completed' })
@@ -496,7 +502,7 @@ describe('durability', () => {
     const child = spec({ kind: 'at', at: 20_020 })
     tasks.taskLog(`${maker.runId}/0`).parent = { runId: maker.runId, spec: child, attempts: [maker] }
     ran(op, 25_001, { instant: 25_000 })
-    const lost = /^a@20010\/0 follows a@20010, .* and was not carried out$/
+    const lost = /^a@20010\/0 is a follow-up of a@20010, .* but was not executed$/
     const complaints = (): string[] => judged(durability).filter(text => lost.test(text))
     started(0, 0)
     started(0, 21_000)
@@ -515,7 +521,7 @@ describe('durability', () => {
     const maker = ran(op, 65_001, { instant: 65_000 })
     const child = spec({ kind: 'at', at: 65_020 })
     tasks.taskLog(`${maker.runId}/0`).parent = { runId: maker.runId, spec: child, attempts: [maker] }
-    const lost = /^a@65000\/0 follows a@65000, .* and was not carried out$/
+    const lost = /^a@65000\/0 is a follow-up of a@65000, .* but was not executed$/
     const complaints = (): string[] => judged(durability).filter(text => lost.test(text))
     started(0, 0)
     started(1, 90_000)
@@ -543,7 +549,9 @@ describe('durability', () => {
     const child = spec({ kind: 'at', at: ENDED_AT + 60_000 })
     story.parent = { runId: maker.runId, spec: child, attempts: [maker] }
     tasks.inspections = [0, 1].map(node => looked(node, 3, { records: new Map([['other', '']]) }))
-    expect(judged(durability)).toEqual(['a@20000/0 follows a@20000, lies ahead, and no store has it'])
+    expect(judged(durability)).toEqual([
+      'a@20000/0 is a follow-up of a@20000 and is not due yet, but no member stores it',
+    ])
     tasks.inspections = [0, 1].map(node => looked(node, 3, { records: new Map([[story.id, '']]) }))
     expect(judged(durability)).toEqual([])
   })
@@ -914,7 +922,7 @@ describe('requests', () => {
     ran(op, 20_001)
     expect(judged(requests)).toEqual([])
     ran(op, 21_000, { life: 2, runId: 'a~2@20000' })
-    expect(judged(requests)).toEqual(['a was created once, and has lived 2 times'])
+    expect(judged(requests)).toEqual(['a was created once, but has 2 generations'])
   })
 
   test('a trigger makes one run', () => {
@@ -939,7 +947,7 @@ describe('requests', () => {
     ran(op, 2001, { end: 'failed' })
     ran(op, 8900, { life: 2 })
     history.ends.push({ at: 5000, node: 0 })
-    expect(judged(requests)).toEqual(['a was created once, and has lived 2 times'])
+    expect(judged(requests)).toEqual(['a was created once, but has 2 generations'])
     strike('lone-wipe', 500, 6000, [0], [1, 2])
     expect(judged(requests)).toEqual([])
   })
@@ -983,14 +991,14 @@ describe('timeliness', () => {
     ran(oneShot('a', 1000, 20_000), 20_000)
     expect(judged(timeliness)).toEqual([])
     ran(oneShot('b', 1000, 20_000), 19_950, { client: 1 })
-    expect(judged(timeliness)).toEqual(['b@20000 started on n1 at 19.950 s, 50 ms before its instant'])
+    expect(judged(timeliness)).toEqual(['b@20000 started on n1 at 19.950 s, 50 ms before its scheduled time'])
     tasks.skews.push({ at: 10_000, node: 1, ms: 80 })
     expect(judged(timeliness)).toEqual([])
   })
 
   test('rejects a late start without a recent fault', () => {
     ran(oneShot('a', 1000, 100_000), 102_000)
-    expect(judged(timeliness)).toEqual(['a@100000 started 2000 ms late, and nothing was the matter for long'])
+    expect(judged(timeliness)).toEqual(['a@100000 started 2000 ms late without a recent fault'])
     strike('crash', 90_000, 95_000)
     expect(judged(timeliness)).toEqual([])
   })
@@ -1009,7 +1017,7 @@ describe('recurrence', () => {
   test('rejects a skipped occurrence unless a fault explains it', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec(every) })
     for (const at of [50_000, 150_000, 200_000, 250_000]) ran(op, at)
-    expect(judged(recurrence)[0]).toMatch(/^a was due at 100.000 s, and that was passed over; /)
+    expect(judged(recurrence)[0]).toMatch(/^a was due at 100.000 s, but that occurrence was skipped; /)
     strike('isolate', 99_000, 110_000, [0], [1, 2])
     expect(judged(recurrence)).toEqual([])
   })
@@ -1019,7 +1027,7 @@ describe('recurrence', () => {
     for (const at of [50_000, 200_000, 250_000]) ran(op, at)
     ran(op, 60_000, { instant: 150_000 })
     tasks.skews.push({ at: 60_000, node: 0, ms: 59_000 }, { at: 61_000, node: 0, ms: 0 })
-    expect(judged(recurrence)[0]).toMatch(/^a was due at 100.000 s, and that was passed over; /)
+    expect(judged(recurrence)[0]).toMatch(/^a was due at 100.000 s, but that occurrence was skipped; /)
     tasks.skews[0] = { at: 60_000, node: 0, ms: 95_000 }
     expect(judged(recurrence)).toEqual([])
     tasks.skews[0] = { at: 5000, node: 0, ms: 90_000 }
@@ -1034,7 +1042,9 @@ describe('recurrence', () => {
     strike('isolate', 99_000, 110_000, [0], [1, 2])
     const op = call(story(), 'schedule', 1000, { spec: spec(every, { policy }) })
     for (const at of [50_000, 150_000, 200_000, 250_000]) ran(op, at)
-    expect(judged(recurrence)[0]).toMatch(/^a was due at 100.000 s, and that was never caught up; /)
+    expect(judged(recurrence)[0]).toMatch(
+      /^a was due at 100.000 s, but that occurrence was never caught up; /,
+    )
     return op
   }
 
@@ -1078,7 +1088,7 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toEqual([])
     ran(op, 200_000)
     before.story?.attempts.shift()
-    expect(judged(recurrence)[0]).toMatch(/^a was due at 50.000 s, and that was passed over; /)
+    expect(judged(recurrence)[0]).toMatch(/^a was due at 50.000 s, but that occurrence was skipped; /)
     // With that clock, the occurrence may also have counted as missed.
     tasks.skews.push({ at: 20_000, node: 0, ms: 130_000 }, { at: 25_000, node: 0, ms: 0 })
     expect(judged(recurrence)).toEqual([])
@@ -1091,14 +1101,14 @@ describe('recurrence', () => {
     ran(op, 100_000)
     expect(judged(recurrence)).toEqual([])
     ran(op, 150_000)
-    expect(judged(recurrence)[0]).toBe('a has 3 occurrences, its max is 2')
+    expect(judged(recurrence)[0]).toBe('a has 3 occurrences, but its max is 2')
   })
 
   test('rejects an off-schedule run unless it was triggered manually', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec(every) })
     for (const at of [50_000, 100_000, 150_000, 200_000, 250_000]) ran(op, at)
     ran(op, 120_000)
-    expect(judged(recurrence)[0]).toMatch(/^a@120000 is at none of the instants of its schedule /)
+    expect(judged(recurrence)[0]).toMatch(/^a@120000 is not an occurrence of its schedule /)
     call(story(), 'trigger', 119_990, { answer: { run: 'a@120000' } })
     expect(judged(recurrence)).toEqual([])
   })
@@ -1110,7 +1120,7 @@ describe('recurrence', () => {
     for (const at of [150_000, 200_000, 250_000]) ran(op, at)
     expect(judged(recurrence)).toEqual([])
     ran(op, 106_000, { instant: 100_000 })
-    expect(judged(recurrence)[0]).toMatch(/^a@100000 is at none of the instants of its schedule /)
+    expect(judged(recurrence)[0]).toMatch(/^a@100000 is not an occurrence of its schedule /)
     tasks.skews.push({ at: 90_000, node: 1, ms: -6000 }, { at: 110_000, node: 1, ms: 0 })
     expect(judged(recurrence)).toEqual([])
     op.outcome = 'created'
@@ -1122,7 +1132,7 @@ describe('recurrence', () => {
     for (const at of [50_000, 100_000, 150_000, 200_000, 250_000]) ran(op, at)
     call(story(), 'trigger', 119_990, { answer: { run: 'a@120000' }, isRouted: true })
     for (const at of [120_000, 131_000]) ran(op, at)
-    expect(judged(recurrence)[0]).toMatch(/^a@131000 is at none of the instants of its schedule /)
+    expect(judged(recurrence)[0]).toMatch(/^a@131000 is not an occurrence of its schedule /)
     strike('pause', 110_000, 130_000)
     expect(judged(recurrence)).toEqual([])
   })
@@ -1143,7 +1153,7 @@ describe('recurrence', () => {
     for (const at of [50_000, 100_000, 120_000, 131_000, 150_000, 200_000, 250_000]) ran(op, at)
     const trigger = call(story(), 'trigger', 119_990, { answer: { run: 'a@120000' }, sendCount: 2 })
     trigger.answers.push({ at: 131_002, node: 0, code: 'done' })
-    expect(judged(recurrence)[0]).toMatch(/^a@131000 is at none of the instants of its schedule /)
+    expect(judged(recurrence)[0]).toMatch(/^a@131000 is not an occurrence of its schedule /)
     history.ends.push({ at: 125_000, node: 1 }, { at: 126_000, node: 2 })
     expect(judged(recurrence)).toEqual([])
   })
@@ -1160,7 +1170,7 @@ describe('recurrence', () => {
       dst: { gap: 'shift', overlap: 'auto' },
     }
     const op = call(story(), 'schedule', 1000, { spec: spec(schedule, { madeAtWall: at - 99_000 }) })
-    expect(judged(recurrence)[0]).toMatch(/^a was due at 160.000 s, and that was passed over; /)
+    expect(judged(recurrence)[0]).toMatch(/^a was due at 160.000 s, but that occurrence was skipped; /)
     ran(op, 160_000, { instant: at + 60_000 })
     expect(judged(recurrence)).toEqual([])
     ran(op, 161_000, { instant: at + 61_000 })
@@ -1182,7 +1192,7 @@ describe('recurrence', () => {
     const madeAtWall = at - 99_000
     call(story(), 'schedule', 1000, { spec: spec(nightly, { madeAtWall }) })
     const op = call(tasks.taskLog('b'), 'schedule', 1000, { spec: spec(hourly, { madeAtWall }) })
-    const passedOver = 'was due at 160.000 s, and that was passed over'
+    const passedOver = 'was due at 160.000 s, but that occurrence was skipped'
     expect(judged(recurrence)).toHaveLength(2)
     const rule = { tz, at, wasAt: at + 7 * 86_400_000 }
     tasks.oldRules.push({ rule, to: 150_000 })
@@ -1200,13 +1210,17 @@ describe('convergence', () => {
     const good = [0, 1, 2].map(node => looked(node, 3, { records: equal }))
     expect(findUnconvergedRanges(good).size).toBe(0)
     const why = (...changed: Inspection[]): string | undefined => findUnconvergedRanges(changed).get(3)
-    expect(why(...good.map(each => ({ ...each, owns: false })))).toBe('range 3: nobody acts for it')
-    expect(why(...good.map(each => ({ ...each, owns: true })))).toBe('range 3: n0 n1 n2 act for it')
+    expect(why(...good.map(each => ({ ...each, owns: false })))).toBe('range 3: no node owns it')
+    expect(why(...good.map(each => ({ ...each, owns: true })))).toBe(
+      'range 3: it has several owners: n0 n1 n2',
+    )
     const left = [...good, looked(4, 3, { isListed: false, records: equal })]
     expect(why(...left)).toBeUndefined()
-    expect(findUnconvergedRanges(left, true).get(3)).toMatch(/n4 are not listed, and still have records/)
-    expect(why(...good.slice(1), looked(0, 3, { isListed: false }))).toMatch(/n0 acts, and is not listed/)
-    expect(why(...good.slice(0, 2), looked(2, 3))).toMatch(/n0 and n2 differ in 1 records, one is a/)
+    expect(findUnconvergedRanges(left, true).get(3)).toMatch(/n4 are not replicas, but still have records/)
+    expect(why(...good.slice(1), looked(0, 3, { isListed: false }))).toMatch(
+      /n0 owns it, but is not a replica/,
+    )
+    expect(why(...good.slice(0, 2), looked(2, 3))).toMatch(/n0 and n2 differ in 1 records, for example a/)
     expect(why(...good.slice(0, 2), looked(2, 3, { records: new Map([['a', 'other']]) }))).toMatch(/differ/)
     expect(why(...good, looked(4, 3, { isListed: false }))).toBeUndefined()
   })
@@ -1240,17 +1254,17 @@ describe('convergence', () => {
     // A change may be in flight at the end, but a second owner is never allowed.
     tasks.inspections = [looked(0, 3, { records: equal }), looked(1, 3)]
     expect(judged(convergence)).toEqual([])
-    tasks.unconvergedRanges = new Map([[3, 'range 3: nobody acts for it']])
+    tasks.unconvergedRanges = new Map([[3, 'range 3: no node owns it']])
     expect(judged(convergence)).toEqual([
-      'not within the bound after the views were at rest, nor later: range 3: nobody acts for it',
+      'no convergence in time after the views settled (still diverged): range 3: no node owns it',
     ])
     tasks.inspections = [looked(0, 3, { records: equal }), looked(1, 3, { records: equal })]
     expect(judged(convergence)).toEqual([
-      'not within the bound after the views were at rest, but later: range 3: nobody acts for it',
+      'no convergence in time after the views settled (converged later): range 3: no node owns it',
     ])
     tasks.unconvergedRanges = new Map()
     tasks.inspections = [looked(0, 3), looked(1, 3, { owns: true })]
-    expect(judged(convergence)).toEqual(['in the end range 3: n0 n1 act for it'])
+    expect(judged(convergence)).toEqual(['in the final state, range 3: it has several owners: n0 n1'])
   })
 
   test('passes where the engines report nothing', () => {
@@ -1280,25 +1294,25 @@ describe('limits', () => {
   test('accepts idle nodes and reports leaked resources', () => {
     expect(gauged({})).toEqual([])
     const both = (what: string): string[] =>
-      ['200.000', '230.000'].map(at => `n1 at ${at} s, though all is well, ${what}`)
+      ['200.000', '230.000'].map(at => `n1 at ${at} s, with no active fault, ${what}`)
     expect(gauged({ timers: 80 })).toEqual(both('has 80 timers'))
-    expect(gauged({ connections: 3 })).toEqual(both('has 3 connections with 2 others'))
-    expect(gauged({ queued: 210 })).toEqual(both('has 210 runs that wait'))
-    expect(gauged({ running: 120 })).toEqual(both('has 120 attempts under way'))
-    expect(gauged({ takesWork: false })).toEqual(both('takes no work'))
-    expect(gauged({ withoutWorker: ['quick'] })).toEqual(both('finds nobody for runs of quick'))
+    expect(gauged({ connections: 3 })).toEqual(both('has 3 connections for 2 peers'))
+    expect(gauged({ queued: 210 })).toEqual(both('has 210 queued runs'))
+    expect(gauged({ running: 120 })).toEqual(both('has 120 attempts in flight'))
+    expect(gauged({ takesWork: false })).toEqual(both('is not ready'))
+    expect(gauged({ withoutWorker: ['quick'] })).toEqual(both('finds no worker for runs of quick'))
   })
 
   test('a node may stay unready briefly after its disk was full', () => {
     strike('disk-full', 190_000, 199_000, [1])
-    expect(gauged({ takesWork: false })).toEqual(['n1 at 230.000 s, though all is well, takes no work'])
+    expect(gauged({ takesWork: false })).toEqual(['n1 at 230.000 s, with no active fault, is not ready'])
     expect(gauged({ takesWork: false }, { takesWork: true })).toEqual([])
   })
 
   test('rejects a growing timer count on an idle node', () => {
     expect(gauged({}, { timers: 15 })).toEqual([])
     expect(gauged({}, { timers: 20 })[0]).toBe(
-      'n0 has 15 timers more than 30.000 s ago, and nothing happened',
+      'n0 has 15 more timers than 30.000 s ago, although no fault occurred',
     )
   })
 })

@@ -84,7 +84,7 @@ describe('with tasks', () => {
     const { faults } = await runPlan({ ...plan, strikes: [wiped], faults: ['wipe'] }, { seed: 2, minutes: 1 })
     const lost = faults.find(fault => fault.startsWith('durability: ')) ?? ''
     expect(lost).toMatch(
-      /^durability: \S+ was acknowledged at [\d.]+ s, (due at [\d.]+ s, and was not carried out|lies ahead, and no store has it)\n/,
+      /^durability: \S+ was acknowledged at [\d.]+ s and (due at [\d.]+ s, but was not executed|is not due yet, but no member stores it)\n/,
     )
     expect(lost).toMatch(/schedule n=\d+ of \w+ is sent to n0/)
     expect(lost).toContain('- wipe n0')

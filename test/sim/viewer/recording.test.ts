@@ -108,9 +108,9 @@ describe('parsing a violation message', () => {
   })
 
   test('handles messages about only a range, nodes or nothing', () => {
-    const range = read('convergence: in the end range 3: n0 n1 act for it')
+    const range = read('convergence: in the final state, range 3: it has several owners: n0 n1')
     expect([range?.ranges, range?.lanes]).toEqual([[3], [2, 3]])
-    expect(read('false-alarm: node 1 held node 0 for away at 70.000 s')?.lanes).toEqual([3, 2])
+    expect(read('false-alarm: node 1 marked node 0 as away at 70.000 s')?.lanes).toEqual([3, 2])
     const ofNode = read(
       'duplicates: task-1@5 was started again at 61250.125; the attempt of 60000.500 is killed',
     )
@@ -122,7 +122,9 @@ describe('parsing a violation message', () => {
   })
 
   test("ignores durations and falls back to the time of the task's last event", () => {
-    expect(read('false-alarm: at 70.000 s, which had been healthy for 55.000 s')?.from).toBe(70_000)
+    expect(read('false-alarm: at 70.000 s, although that node had been healthy for 55.000 s')?.from).toBe(
+      70_000,
+    )
     expect(read('requests: task-11 was never answered')?.from).toBe(60_001)
   })
 })
