@@ -1,14 +1,14 @@
-/** What a benchmark is, and what it tells. */
+/** The interface of a benchmark, with its options and result rows. */
 
 export interface BenchmarkResult {
   readonly name: string
-  /** How many of what is measured. */
+  /** Number of measured tasks or operations. */
   readonly n?: number
   readonly perSec?: number
   readonly p50Ms?: number
   readonly p99Ms?: number
   readonly maxMs?: number
-  /** User and system time of the whole process, over n. */
+  /** User and system CPU time of the whole process, divided by `n`. */
   readonly cpuUsPerTask?: number
   readonly bytesPerTask?: number
   readonly rssBytes?: number
@@ -17,21 +17,21 @@ export interface BenchmarkResult {
 }
 
 export interface BenchmarkOptions {
-  /** A tenth of the work: to see that it runs, not to quote. */
+  /** Does about a tenth of the work, as a smoke test. Do not quote the results. */
   readonly quick: boolean
   readonly say: (line: string) => void
-  /** The commit that `kept` compares with. */
+  /** The baseline commit for the `kept` benchmarks. */
   readonly against?: string | undefined
   /** `throughput` measures an encrypted store too. */
   readonly encrypted?: boolean | undefined
-  /** Those that `stores` measures, with commas between them. */
+  /** Comma-separated names of the backends that the `stores` benchmark measures. */
   readonly stores?: string | undefined
 }
 
 export interface Benchmark {
   readonly name: string
   readonly about: string
-  /** How often it runs unless `--repeat` says. Default: once. */
+  /** Number of repetitions unless `--repeat` is given. Default: 1. */
   readonly repeat?: number
   run(options: BenchmarkOptions): Promise<BenchmarkResult[]>
 }

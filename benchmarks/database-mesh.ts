@@ -1,6 +1,7 @@
 /**
- * Three instances of an app and one PostgreSQL, with Carillon and with job queues at their default settings (test/support/instance-program.mjs): what an idle
- * instance costs, and what its users see while each schedules ten tasks a second, all three are replaced, and one is killed.
+ * Compares Carillon with job queues at their default settings, using three application instances and one PostgreSQL
+ * server (test/support/instance-program.mjs). Measures the idle cost, and then call latency and errors during a deploy
+ * and a crash while each instance schedules ten tasks per second.
  */
 
 import { type App, builtPackage, Instances, type Note } from '../test/support/instances.ts'
@@ -14,7 +15,7 @@ const APPS = [
   ['pg-boss', { library: 'pg-boss' }],
   ['graphile-worker', { library: 'graphile-worker' }],
 ] as const
-/** Longer than a lease. */
+/** How long to keep measuring after the kill. This must exceed the lease duration. */
 const KILLED_MS = 8000
 
 export const databaseMesh: Benchmark = {

@@ -1,4 +1,7 @@
-/** From `createNode` to the first run over PostgreSQL: just after 200,000 new tasks, which are in the journal only, and when they are in the index. */
+/**
+ * Measures the time from `createNode` to the first run on PostgreSQL with 200,000 pending tasks. The tasks are only in
+ * the journal at the first start, and in the index at the second.
+ */
 
 import type { createNode as create } from '../src/index.ts'
 import { builtPackage } from '../test/support/instances.ts'

@@ -1,6 +1,7 @@
 /**
- * Three processes over one database: what it costs that each task is kept by three of them, and that they reach each other through it alone. Calls go to one node; two of three
- * tasks belong to another one. PostgreSQL syncs nothing, as the disk would hide the difference.
+ * Measures the cost of three replicas, and of messaging through the database instead of TCP, for three processes that
+ * share a database. All calls go to one node, and the other nodes own two thirds of the tasks. PostgreSQL runs without
+ * fsync, because disk latency would hide the differences.
  */
 
 import { PostgresServer } from '../test/support/postgres-server.ts'

@@ -1,4 +1,4 @@
-/** Many listeners of one HTTP API, in a process of their own: they tell how old events are when they come. */
+/** A child process that opens many HTTP event streams and reports the delivery latency of the events. */
 
 import { connect } from 'node:net'
 

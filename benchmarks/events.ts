@@ -1,4 +1,7 @@
-/** What it costs to watch: listeners of one node's HTTP API beside its schedule, and a mesh in which each node watches all. */
+/**
+ * Measures the cost of watching events: with many HTTP listeners on one busy node, and in a mesh where every node
+ * watches all nodes.
+ */
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -94,7 +97,7 @@ async function ofMesh(
     const heard = (await Promise.all(mesh.nodes.map(node => node.ask({ do: 'heard' })))).map(
       ({ times = [] }) => times,
     )
-    // Each event counts when the last of all watchers has it.
+    // An event's latency is the time until the last watcher receives it.
     const last = Array.from({ length: count }, (_, i) =>
       Math.max(...heard.map(times => times[i] ?? Number.NaN)),
     )

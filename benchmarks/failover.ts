@@ -1,6 +1,6 @@
 /**
- * How long the tasks of a node wait after `kill -9` of it, in a mesh of three processes: recurring ones until another node
- * fires the next instant, runs that it had begun until they are begun again.
+ * Measures failover after `kill -9` of one of three processes: the time until another node starts the next occurrence
+ * of a recurring task, and until interrupted runs restart.
  */
 
 import type { Guarantee } from '../src/model/task/policy.ts'
@@ -10,11 +10,11 @@ import { BenchMesh, type Fire } from './mesh-nodes.ts'
 
 const TICKS = 200
 const TICK_MS = 100
-/** Runs that a dead process had are begun one after the other: here each has one or two. */
+/** Long runs per kill. Interrupted runs restart sequentially, so each node gets only one or two. */
 const LONG = 3
 const AGAIN_MS_MAX = 60_000
 
-/** Where a task was begun last, and when. */
+/** The node and time of a task's latest start. */
 interface Last extends Fire {
   readonly node: number
 }

@@ -1,4 +1,4 @@
-/** A service that answers each request at once; in a thread of its own. */
+/** An HTTP service that responds immediately. It runs in a worker thread. */
 
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'

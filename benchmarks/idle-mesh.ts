@@ -1,4 +1,4 @@
-/** What a node of a mesh costs that has nothing to do: three processes on this machine, 100 tasks pending. */
+/** Measures the CPU and memory use per node in an idle mesh of three local processes with 100 pending tasks. */
 
 import type { Benchmark } from './benchmark.ts'
 import { PAYLOAD, sleep } from './measure.ts'

@@ -1,4 +1,4 @@
-/** What an idle node costs, and what the engine's work costs the user's own event loop. */
+/** Measures the cost of an idle node, and how much a busy engine delays the application's event loop. */
 
 import { createNode } from '../src/index.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
@@ -41,7 +41,7 @@ export const idle: Benchmark = {
   },
 }
 
-/** How late setImmediate-paced turns of the loop come: the time between two turns. */
+/** Samples the event loop delay as the lateness of 2 ms timers. */
 async function delays(seconds: number): Promise<number[]> {
   const found: number[] = []
   const until = performance.now() + seconds * 1000

@@ -1,6 +1,6 @@
 /**
- * Job queues that stand on PostgreSQL as well, graphile-worker and pg-boss, set as their own docs advise for many short jobs:
- * both fetch them and note their ends in batches. And Agenda, on MongoDB, which has no batches.
+ * The job queues that Carillon is compared with. graphile-worker and pg-boss use PostgreSQL, and fetch and complete
+ * jobs in batches, as their docs advise for many short jobs. Agenda uses MongoDB and has no batching.
  */
 
 import { MongoBackend } from '@agendajs/mongo-backend'
@@ -14,10 +14,10 @@ import type { Scheduler } from './throughput.ts'
 
 interface JobQueue {
   readonly name: string
-  /** The database that it stands on, of DATABASES. */
+  /** The queue's database, as a key of DATABASES. */
   readonly store: string
   readonly open: (url: string, ran: () => void) => Promise<Scheduler>
-  /** Of the tasks that the others are given. Default: all. */
+  /** Fraction of the usual number of tasks, for slow queues. Default: 1. */
   readonly share?: number
 }
 
@@ -33,7 +33,7 @@ export const JOB_QUEUES: readonly JobQueue[] = [
   },
 ]
 
-/** https://worker.graphile.org/docs/performance: the settings of its own benchmark. */
+/** Uses the settings of graphile-worker's own benchmark: https://worker.graphile.org/docs/performance */
 export async function graphileWorker(connectionString: string, ran: () => void): Promise<Scheduler> {
   const preset = {
     worker: {
@@ -54,7 +54,7 @@ export async function graphileWorker(connectionString: string, ran: () => void):
   return {
     schedule: () => jobs.addJob('work', PAYLOAD),
     scheduleMany: count => jobs.addJobs(Array.from({ length: count }, () => job)),
-    // It deletes those that have run.
+    // graphile-worker deletes completed jobs.
     hasCompleted: () => isEmpty(database, 'select 1 from graphile_worker._private_jobs'),
     close: async () => {
       await worker.stop()
@@ -65,8 +65,8 @@ export async function graphileWorker(connectionString: string, ran: () => void):
 }
 
 /**
- * https://pgboss.io/api/workers: batches, fetched without a pause while they are full. Without `notify`, which is for latency:
- * PostgreSQL commits transactions that notify one after the other, and 64 callers get a third of the throughput.
+ * Fetches batches without pausing while they are full (https://pgboss.io/api/workers). `notify` would lower latency,
+ * but is off because PostgreSQL serializes commits that notify. With it, 64 callers get a third of the throughput.
  */
 export async function pgBoss(connectionString: string, ran: () => void): Promise<Scheduler> {
   const boss = new PgBoss({ connectionString, max: 25 })
@@ -100,11 +100,12 @@ export async function pgBoss(connectionString: string, ran: () => void): Promise
 }
 
 /**
- * As the READMEs of agenda and @agendajs/mongo-backend advise: a channel that tells of new jobs, and both indexes for locks. Each write is in the
- * journal of a majority, as Carillon's are.
+ * Uses a notification channel and both lock indexes, as the READMEs of agenda and @agendajs/mongo-backend advise.
+ * Writes wait for a majority's journal, as Carillon's do.
  *
- * Each notification and each poll begins a search for the jobs of a name, and all those searches contend for the same next job: under a backlog
- * most of the server's time goes to write conflicts. `spread` avoids them, which its docs don't advise: the jobs have many names, and are polled.
+ * Each notification and poll searches for the jobs of one name, and all those searches contend for the same next job.
+ * Under a backlog, the server spends most of its time on write conflicts. The `spread` variant avoids them by using
+ * many job names and polling only. Agenda's docs do not suggest this variant.
  */
 async function agenda(url: string, ran: () => void, how: 'notified' | 'spread'): Promise<Scheduler> {
   const client = await MongoClient.connect(url, { writeConcern: { w: 'majority', journal: true } })
@@ -119,7 +120,7 @@ async function agenda(url: string, ran: () => void, how: 'notified' | 'spread'):
     defaultConcurrency: 2000,
   })
   let isClosed = false
-  // Its searches for jobs outlive `stop`.
+  // Agenda's job searches continue after `stop`, and fail once the client is closed.
   queue.on('error', error => isClosed || console.error(error))
   const names = how === 'notified' ? 1 : 50
   for (let i = 0; i < names; i++) queue.define(`work-${i}`, async () => ran())

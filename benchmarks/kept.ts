@@ -1,6 +1,7 @@
 /**
- * Whether the speed is kept: this source and that of a commit (`--against`, default: a release), in turns and in processes of their own. The
- * speed of a machine drifts by a fifth within minutes, so only the ratios of neighbours count; and of these CPU time is the steadier one.
+ * Detects performance regressions by running the working tree and a baseline commit (`--against`, by default a release)
+ * alternately in separate processes. A machine's speed drifts by 20% within minutes, so only ratios of consecutive
+ * measurements are meaningful. The CPU time ratio is the most stable.
  */
 
 import { join } from 'node:path'
@@ -18,7 +19,7 @@ interface Figure {
   readonly cpuUs?: number
 }
 
-/** `entry`: the file that is Carillon; undefined: this source. `share`: of the usual number of tasks. */
+/** `entry` is Carillon's entry file, or undefined for the working tree. `share` scales the number of tasks. */
 type Measure = (entry: string | undefined, share: number) => Promise<Figure[]>
 
 export const kept = inTurns('kept', 'tasks a second, and an awaited call', '3edda69', [
@@ -29,18 +30,18 @@ export const kept = inTurns('kept', 'tasks a second, and an awaited call', '3edd
 export const keptTimes = inTurns('kept-times', 'lateness and fail-over', '3edda69', [late, failover])
 export const keptPostgres = inTurns('kept-postgres', 'a node over PostgreSQL', '0608b43d', [overPostgres])
 
-/** `released`: the first release that has all that is measured. */
+/** `released` is the default baseline: the first release with all the measured features. */
 function inTurns(name: string, about: string, released: string, measures: readonly Measure[]): Benchmark {
   let earlier: string | undefined
   let turns = 0
   return {
     name,
     about: `${about}: this source over that of a commit, in turns`,
-    // Each goes first once.
+    // Each version runs first once.
     repeat: 2,
     async run({ quick, say, against = released }) {
       earlier ??= sourceAt(against)
-      // Each of the processes would strip the same files of their types. The folder goes with that source.
+      // Avoid stripping the same files' types in every process. The cache is deleted with the baseline checkout.
       process.env.NODE_COMPILE_CACHE ??= join(earlier, '../../compiled')
       const share = quick ? 0.1 : 1
       const results: BenchmarkResult[] = []
@@ -58,7 +59,7 @@ function inTurns(name: string, about: string, released: string, measures: readon
 
 function compared(now: readonly Figure[], before: readonly Figure[]): BenchmarkResult[] {
   return now.flatMap(({ name, value, cpuUs }, i) => {
-    // An earlier one may lack steps.
+    // An older baseline may not support steps.
     const other = before[i]
     if (other === undefined) return []
     const cpu = cpuUs && other.cpuUs && { cpuUs, cpuRatio: cpuUs / other.cpuUs }
@@ -73,7 +74,7 @@ async function alone(entry: string | undefined, share: number, store?: string): 
       await warmBulk(bench, 'in bulk, a second', share),
       await rate(bench, '64 callers, a second', { do: 'callers', count: 60_000 * share, parallel: 64 }),
     ]
-    // During the first ones V8 compiles for this way of calling, and LevelDB digests the load before.
+    // During the first calls, V8 optimizes this call pattern and LevelDB compacts the preceding load.
     const [first, later] = [await oneByOne(bench, 3000 * share), await oneByOne(bench, 3000 * share)]
     figures.push(
       { name: 'one awaited call, p50 ms', value: first.p50Ms },
@@ -130,7 +131,7 @@ async function oneByOne(bench: BenchMesh, count: number): Promise<ReturnType<typ
   return percentiles([...times])
 }
 
-/** With the same work as a node alone, so that their rows can be compared. */
+/** Uses the same workload as the standalone node, so that the rows are comparable. */
 async function meshOfOne(entry: string | undefined, share: number): Promise<Figure[]> {
   const bench = await BenchMesh.start(1, entry)
   try {
@@ -156,7 +157,7 @@ async function warmBulk(bench: BenchMesh, name: string, share: number): Promise<
   return rate(bench, name, { do: 'bulk', count: 200_000 * share })
 }
 
-/** Until all that the request schedules has completed. */
+/** Measures the throughput until all tasks of the request have completed. */
 async function rate(
   bench: BenchMesh,
   name: string,

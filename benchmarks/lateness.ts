@@ -1,4 +1,7 @@
-/** How late handlers start after their instant: 20,000 one-shots over 10 s, and 1,000 crons each second for 15 s. */
+/**
+ * Measures how late handlers start, with 20,000 one-off tasks over 10 s, and with 1,000 cron tasks that run every
+ * second for 15 s.
+ */
 
 import { createNode } from '../src/index.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'

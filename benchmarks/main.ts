@@ -8,7 +8,7 @@ import { cpus, totalmem } from 'node:os'
 import { parseArgs } from 'node:util'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 
-/** Each is in the file of its name; those of `kept` share one. */
+/** Each benchmark is in the file with its name. The `kept-*` benchmarks are in kept.ts. */
 const NAMES = [
   'throughput',
   'kept',
@@ -82,7 +82,7 @@ if (values.json !== undefined)
   )
 process.exit(0)
 
-/** The median of each figure over the runs, with least and most where there are several. */
+/** Returns the median of each figure, with the minimum and maximum if there are several runs. */
 function summary(results: BenchmarkResult[]): Record<string, unknown> & { name: string } {
   const out: Record<string, unknown> & { name: string } = { name: results[0]?.name ?? '' }
   for (const field of Object.keys(results[0] ?? {})) {

@@ -1,4 +1,4 @@
-/** What the benchmarks share: a fresh data directory on a real disk, CPU time, percentiles, and a payload. */
+/** Shared benchmark helpers: temporary data directories, CPU timing, percentiles and a payload. */
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -13,7 +13,7 @@ process.once('exit', () => {
 })
 process.once('SIGINT', () => process.exit(130))
 
-/** Gone when the process ends. */
+/** Creates a directory that is deleted when the process exits. */
 export function freshDir(): string {
   const path = mkdtempSync(join(tmpdir(), 'carillon-bench-'))
   made.add(path)

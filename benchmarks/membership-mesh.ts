@@ -1,11 +1,10 @@
 /**
- * The mesh that the membership benchmark measures: real memberships over the simulated network, in virtual time. A
- * thousand nodes that join one by one cost hours, so all start as members: the disks are seeded, through MembershipDisk,
- * with one mesh and the whole roster, and share these bytes. From there nothing is shortened: each pair dials, says hello,
- * and probes as always.
+ * Runs the real membership protocol over the simulated network in virtual time, for the membership benchmark. Joining a
+ * thousand nodes sequentially would take hours, so all nodes start from a shared disk image with the full roster. After
+ * that, they dial, handshake and probe as usual.
  *
- * The seeded records name the starts that then happen, so the first news are each node's own record, not a thousand
- * new boots at once. A node that starts again has a new boot, like any.
+ * The image already contains each node's first boot and start ID, which avoids gossip about a thousand new boots. A
+ * node that restarts gets a new boot number as usual.
  */
 
 import type { SimulatedHost } from '../sim/network/host.ts'
@@ -26,13 +25,13 @@ import type { MemberRecord, MemberView, StoreId } from '../src/protocols/members
 
 type MembershipStore = MembershipPorts['store']
 
-/** All start within this. Longer than the fallback of the dials would have the higher ids dial, too. */
+/** All nodes start within this time. If it exceeded the dial fallback delay, nodes with higher IDs would dial too. */
 const STAGGER_MS = 2500
 
-/** Somebody that died, until it is a member again. */
+/** A killed member, tracked until it rejoins. */
 interface Victim {
   readonly at: number
-  /** Who has it away, and when. */
+  /** The time at which each other member marked this one as away. */
   readonly awayAt: Map<StoreId, number>
 }
 
@@ -44,11 +43,11 @@ export class SeededMesh {
   readonly members: readonly SeededMember[]
   readonly image: ReadonlyMap<string, Uint8Array>
   readonly victims = new Map<StoreId, Victim>()
-  /** How often a member that was healthy became away at another. */
+  /** Number of times that a node marked a healthy member as away. */
   falseVerdicts = 0
-  /** Accusations that a node made itself. */
+  /** Suspicions of healthy members that a node raised itself. */
   accusations = 0
-  /** Trials that were opened at any node, by its own accusation or another's. */
+  /** Suspicions of healthy members on all nodes, including those received from other nodes. */
   trials = 0
   failure: unknown
 
@@ -84,7 +83,10 @@ export class SeededMesh {
     return mesh
   }
 
-  /** Starts all, and waits until they are connected and of one mind. Who dials finds those it dials there already. */
+  /**
+   * Starts all nodes and waits until they agree on a view. The reverse order starts each node after those that it
+   * dials.
+   */
   async start(): Promise<void> {
     for (const member of [...this.members].reverse()) {
       member.start()
@@ -97,7 +99,7 @@ export class SeededMesh {
     return this.members.filter(member => !member.isDead)
   }
 
-  /** All that are up are connected and agree, and nobody stands accused. */
+  /** Waits until all running nodes are connected, agree on a view and suspect no member. */
   async settled(limitMs = 300_000): Promise<void> {
     const { clock } = this
     const until = clock.monotonic() + limitMs
@@ -127,7 +129,7 @@ export class SeededMesh {
     if (this.failure !== undefined) throw new Error('a membership failed', { cause: this.failure })
   }
 
-  /** One dies; how long until the first and the last of the others had it away, ms. */
+  /** Kills a member. Returns the time until the first and the last other node marked it as away. */
   async death(member: SeededMember, powerCut: boolean): Promise<{ firstMs: number; lastMs: number }> {
     const { clock } = this
     const victim: Victim = { at: clock.monotonic(), awayAt: new Map() }
@@ -141,7 +143,7 @@ export class SeededMesh {
     return { firstMs: Math.min(...times), lastMs: Math.max(...times) }
   }
 
-  /** A member has another view; `wrong` are the healthy ones that it had away before, and then those it has now. */
+  /** Records a node's new view. Updates `wrong`, the set of healthy members that the node considers away. */
   viewOf(viewer: StoreId, view: MemberView, wrong: Set<StoreId>): void {
     const before = new Set(wrong)
     wrong.clear()
@@ -181,7 +183,7 @@ export class SeededMember {
     this.#disk = new SharedDisk(mesh, this.#random.fork('disk'))
   }
 
-  /** As the others are to know it. */
+  /** This member's entry in the roster. */
   get record(): MemberRecord {
     const { zone, weight } = DEFAULT_MEMBERSHIP_OPTIONS
     return {
@@ -270,7 +272,9 @@ export class SeededMember {
   }
 }
 
-/** A host's calls come deferred: this tells whether a frame made them (another accuses) or a timer (we do). */
+/**
+ * Tracks whether a deferred callback was caused by a frame (another node's suspicion) or by a timer (this node's own).
+ */
 class Causes {
   readonly clock: Clock
   #isNow = false
@@ -301,7 +305,7 @@ class Causes {
   }
 }
 
-/** A member's disk: the mesh's seed, which nobody changes, beneath what the member wrote itself. */
+/** A member's disk. Its own writes overlay the shared, read-only image. */
 class SharedDisk {
   readonly #mesh: SeededMesh
   readonly #random: Random
@@ -312,7 +316,7 @@ class SharedDisk {
     this.#random = random
   }
 
-  /** As one process sees it: what is under way when it dies does not happen. */
+  /** Returns the store for one process. Operations in flight are lost when that process dies. */
   of(clock: Clock): MembershipStore {
     const takes = (call: 'read' | 'sync', bytes: number): Promise<void> => {
       return new Promise(resolve => clock.setTimer(diskLatency(call, bytes, this.#random), resolve))
@@ -348,7 +352,7 @@ class SharedDisk {
   }
 }
 
-/** Nobody compares these runs: the hash over each frame would be most of what they cost. */
+/** A trace without a hash. Benchmarks do not compare traces, and hashing every frame would dominate their cost. */
 export class Unhashed extends Trace {
   override mark(): void {}
 

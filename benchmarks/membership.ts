@@ -1,25 +1,24 @@
 /**
- * Who is there, by the number of nodes: bytes per node and second at rest and under loss, false alarms, and how long a
- * death takes to be known everywhere. All in virtual time over the simulated network: the figures are the protocol's,
- * not this machine's. Only real seconds and memory tell what the run cost.
+ * Measures the membership protocol by mesh size: traffic with and without loss, false suspicions, and failure detection
+ * time. It uses virtual time and a simulated network, so only the reported real time and memory depend on the machine.
  *
- * Bytes are what a node sends on the liveness plane, each frame as if it travelled alone, with 82 bytes around it (IP,
- * TCP, Noise, yamux). Loss drops single frames both ways on all links, which no TCP would do to it.
+ * Traffic is the bytes that a node sends on the liveness channel, with 82 bytes of overhead per frame (IP, TCP, Noise,
+ * yamux). Loss drops individual frames in both directions on all links, which TCP would not do.
  *
- * A thousand nodes have half a million connections: twenty minutes and gigabytes before anything is measured. They are
- * no part of it; 300 take some minutes, 500 a quarter of an hour.
+ * 300 nodes take a few minutes, and 500 take 15. A thousand nodes are left out, because setting up their 500,000
+ * connections takes 20 minutes and gigabytes of memory.
  */
 
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 import { percentiles } from './measure.ts'
 import { type SeededMember, SeededMesh } from './membership-mesh.ts'
 
-/** What is run with so many nodes: virtual seconds without loss, with 10 % and with 30 %, and deaths of each kind. */
+/** The plan for one mesh size: virtual seconds at 0%, 10% and 30% loss, and the number of failures of each kind. */
 interface Plan {
   readonly nodes: number
   readonly seconds: readonly [number, number, number]
   readonly deaths: number
-  /** The dead start again, and all agree, before the next one dies; otherwise the mesh gets smaller. */
+  /** Whether a killed node rejoins before the next failure. Otherwise, the mesh shrinks. */
   readonly again: boolean
 }
 
@@ -33,9 +32,9 @@ const QUICK: readonly Plan[] = [
   { nodes: 30, seconds: [60, 30, 30], deaths: 2, again: true },
 ]
 const LOSSES = [0, 0.1, 0.3] as const
-/** A span is cut short after this in real time; the virtual seconds that are told are those that were run. */
+/** Real-time limit for one measurement. The report shows the virtual seconds that actually ran. */
 const SPAN_REAL_MS_MAX = 180_000
-/** Between two deaths, and before the bytes at rest are counted: news that are on their way. */
+/** Lets gossip settle between failures and before idle traffic is measured. */
 const REST_MS = 5000
 
 const WEATHER_COLUMNS = [
@@ -83,7 +82,10 @@ export const membership: Benchmark = {
   },
 }
 
-/** One mesh: at rest, then its deaths, then under loss. What is known is said at once: the largest takes minutes. */
+/**
+ * Measures one mesh while idle, with node failures, and under loss. Prints each result immediately, because large
+ * meshes take minutes.
+ */
 export async function measure(plan: Plan, say: (line: string) => void): Promise<BenchmarkResult[]> {
   const { nodes, seconds, deaths, again } = plan
   const from = performance.now()
@@ -141,7 +143,7 @@ function heading(say: (line: string) => void, columns: readonly string[]): void 
   say(`|${columns.map(() => '---|').join('')}`)
 }
 
-/** A while under so much loss on all links. */
+/** Measures traffic and false suspicions with this loss rate on all links. */
 async function weather(mesh: SeededMesh, loss: number, secondsMax: number): Promise<Weather> {
   const { up } = mesh
   const { hosts } = mesh.switch
@@ -168,7 +170,7 @@ async function weather(mesh: SeededMesh, loss: number, secondsMax: number): Prom
   }
 }
 
-/** Several deaths, one after the other. */
+/** Kills nodes sequentially and measures the detection times. */
 async function dying(
   mesh: SeededMesh,
   { powerCut, deaths, again }: { powerCut: boolean; deaths: number; again: boolean },

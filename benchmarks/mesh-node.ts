@@ -1,4 +1,4 @@
-/** One node of a mesh that is measured, in a process of its own. It does what its parent asks, one request at a time. */
+/** A child process that runs one benchmark node and executes the parent's requests. */
 
 import { existsSync, readdirSync } from 'node:fs'
 import { pathToFileURL } from 'node:url'
@@ -8,12 +8,15 @@ import { PAYLOAD, sleep } from './measure.ts'
 import type { Answer, Fire, Request } from './mesh-nodes.ts'
 
 const BULK = 1000
-/** Bulks under way at a time. */
+/** Number of bulk calls in flight. */
 const DEPTH = 6
 /** 2 KB of JSON. */
 const LARGE_PAYLOAD = { ...PAYLOAD, body: 'Some words of a letter. '.repeat(82) }
 
-/** After the file that is Carillon: the data directory, or the URL of a database where the nodes find each other; then in place of their addresses how often each task is kept. */
+/**
+ * `entry` is Carillon's entry file. `place` is a data directory or a database URL. With a database, `join` holds the
+ * replica count instead of peer addresses.
+ */
 const [entry, place, listen, ...join] = process.argv.slice(2) as [string, string, string, ...string[]]
 const { createNode } = (await import(pathToFileURL(entry).href)) as { createNode: typeof create }
 const secret = 'what only the benchmark knows'
@@ -40,7 +43,7 @@ const node = await createNode({
     tick: (run: Run<unknown>) => note(run),
     long: async (run: Run<unknown>) => {
       note(run)
-      // A run that is killed twice is set aside.
+      // Only the first attempt is long, because a run that is killed twice fails as poison.
       if (run.attempt === 1) await sleep(60_000)
     },
   },
@@ -87,7 +90,7 @@ async function oneShots(count: number, from: number, overMs: number): Promise<vo
   }
 }
 
-/** By event: how old each was when it came. */
+/** Delivery latency in milliseconds, by event number. */
 const heard: number[] = []
 
 async function watch(): Promise<void> {

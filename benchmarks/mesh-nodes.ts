@@ -1,4 +1,4 @@
-/** A mesh of processes on this machine's loopback, for benchmarks: what each is asked, and how. */
+/** Starts and controls a mesh of child processes on loopback, for benchmarks. */
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -36,10 +36,10 @@ export interface Fire {
 
 export interface Answer {
   readonly status?: StatusView
-  /** Of the process since its start. */
+  /** CPU time since the process started. */
   readonly cpuUs?: number
   readonly rssBytes?: number
-  /** Open files and sockets; elsewhere than on Linux what keeps its event loop busy. */
+  /** Open file descriptors on Linux. On other systems, the event loop's active resources. */
   readonly handles?: number
   /** Milliseconds. */
   readonly times?: readonly number[]
@@ -56,10 +56,13 @@ export class MeshNode {
   readonly #args: readonly string[]
   #child: ChildProcess | undefined
   #nextId = 1
-  /** By id; 0: that it is ready. */
+  /** Pending requests by ID. ID 0 is the child's ready message. */
   readonly #asked = new Map<number, { resolve: (answer: Answer) => void; reject: (error: Error) => void }>()
 
-  /** `place`: a data directory, or the URL of a database. Without an address it is alone. `entry`: the file that is Carillon. */
+  /**
+   * `place` is a data directory or a database URL. An empty `address` makes the node standalone. `entry` is Carillon's
+   * entry file.
+   */
   constructor(place: string, address: string, peers: readonly string[], entry = SOURCE) {
     this.#args = [entry, place, address, ...peers]
   }
@@ -93,7 +96,7 @@ export class MeshNode {
     return (await this.ask({ do: 'status' })).status as StatusView
   }
 
-  /** At once; with a profile to write, in order. */
+  /** Kills the process, or shuts it down gracefully if it must write a CPU profile. */
   async end(): Promise<void> {
     const child = this.#child
     if (PROFILE === undefined || child === undefined) return this.kill()
@@ -104,7 +107,6 @@ export class MeshNode {
     await once(child, 'exit')
   }
 
-  /** As `kill -9` does. */
   async kill(): Promise<void> {
     const child = this.#child
     this.#child = undefined
@@ -122,7 +124,7 @@ export class BenchMesh {
     this.nodes = nodes(this.#dir)
   }
 
-  /** Over one database; `listen` says how the nodes reach each other, `replicas` how often each task is kept. */
+  /** Starts a mesh whose nodes share one database. `listen` selects how they communicate. */
   static async over(store: string, listen: string, replicas = 3, size = 3): Promise<BenchMesh> {
     const mesh = new BenchMesh(() =>
       Array.from({ length: size }, () => new MeshNode(store, listen, [`${replicas}`])),
@@ -156,7 +158,7 @@ export class BenchMesh {
     return this.nodes[0] as MeshNode
   }
 
-  /** Resolves when every range has one node that owns it, and all keep what they should. */
+  /** Resolves when all members are live and every range has an up-to-date owner. */
   async settled(size = 1): Promise<void> {
     for (;;) {
       const all = await this.statuses()
@@ -173,7 +175,7 @@ export class BenchMesh {
     }
   }
 
-  /** What each process asked has at the moment. */
+  /** Returns the status and resource use of each process. */
   all(): Promise<Answer[]> {
     return Promise.all(this.nodes.map(node => node.ask({ do: 'status' })))
   }
@@ -186,7 +188,7 @@ export class BenchMesh {
     return (await this.statuses()).reduce((sum, { counters }) => sum + counters.completed, 0)
   }
 
-  /** Of all processes since they began. */
+  /** Returns the total CPU time of all processes, and the current memory use of each. */
   async use(): Promise<{ cpuUs: number; rssBytes: number[] }> {
     const all = await Promise.all(this.nodes.map(node => node.ask({ do: 'status' })))
     return {

@@ -1,6 +1,6 @@
 /**
- * What a mesh of three processes on this machine does a second, each task on three stores and acknowledged when two have
- * synced it: in bulk, from 64 callers, one awaited call at a time; and how late it fires. One node is asked for all.
+ * Measures the throughput and lateness of three local processes, with three replicas and a write quorum of two. Tasks
+ * are scheduled in bulk, from 64 callers, and sequentially. Calls go to one node unless a row says otherwise.
  */
 
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
@@ -25,7 +25,7 @@ export const mesh: Benchmark = {
         await calls(bench, n / 6, CALLERS, say),
         await calls(bench, quick ? 300 : 3000, 1, say),
         await lateness(bench, quick ? 4000 : 20_000, say),
-        // The same as at first: V8 has by now compiled what a busy mesh does all day.
+        // Repeat the first measurement, now that V8 has optimized the hot paths.
         { ...(await bulk(bench, 2 * n, [0], say)), name: 'bulk of 1,000 at one node, once warm' },
         { name: 'three processes', rssBytes: Math.max(...(await bench.use()).rssBytes) },
         {
@@ -39,7 +39,7 @@ export const mesh: Benchmark = {
   },
 }
 
-/** All that was scheduled so far has run. */
+/** Waits until `count` runs have completed in total. */
 async function ended(bench: BenchMesh, count: number): Promise<void> {
   while ((await bench.completed()) < count) await sleep(2)
 }

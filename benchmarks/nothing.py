@@ -1,4 +1,4 @@
-"""The worker that fetching is measured with: that of the examples, with a handler that does nothing."""
+"""A Python worker with an empty handler for the workers benchmark, built on the example worker."""
 import pathlib, sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent / "examples/workers"))

@@ -1,2 +1,2 @@
-/** The handler that workers are measured with: all that it costs is to get there and back. */
+/** An empty handler, so that the workers benchmark measures only the dispatch overhead. */
 export default async function nothing(): Promise<void> {}

@@ -1,6 +1,6 @@
 /**
- * What a waiting task costs: a million (and ten) that are due in an hour, with a payload of 60 bytes. Each size runs in
- * a process of its own; memory is what the process has more than the same process with an empty node.
+ * Measures the cost of one million and ten million pending tasks, due in an hour and with 60-byte payloads. Each size
+ * runs in its own process. Memory per task is relative to the same process with an empty node.
  */
 
 import { execFileSync } from 'node:child_process'
@@ -26,7 +26,7 @@ export const pending: Benchmark = {
   },
 }
 
-/** In a data directory, or in the store of a URL. */
+/** `place` is a data directory or a database URL. */
 export function pendingIn(place: string, n: number, sizeBytes: () => number): BenchmarkResult {
   const filled = child(place, n)
   const bytes = sizeBytes()
@@ -81,7 +81,7 @@ async function measure(place: string, n: number): Promise<Measured> {
     }),
   )
   const { ms, cpuUs } = watch()
-  // The rest of the journal goes to the index a few seconds after the last task came.
+  // The rest of the journal is flushed to the index a few seconds after the last write.
   for (let i = 0; i < 120 && (await node.status()).tasks.inMemory > 1000; i++) await sleep(500)
   await sleep(2000)
   const rssBytes = settledRss()

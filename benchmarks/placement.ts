@@ -1,11 +1,14 @@
-/** The balance of a placement, what one join and one leave move beside the least there is, and how long it takes. */
+/**
+ * Measures the balance and computation time of range placement, and compares the data moved by a join or leave with the
+ * minimum.
+ */
 
 import { Placement, type RingMember } from '../src/engine/mesh/ranges/placement/placement.ts'
 import { hash64Hex } from '../src/lib/hash.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 
 const REPLICAS = 3
-/** Stores and ranges: the default, and some more where that leaves few to each. */
+/** Pairs of member and range counts. Large meshes are also measured with more ranges than the default. */
 const SIZES = [
   [3, 256],
   [10, 256],
@@ -58,7 +61,7 @@ function figuresOf(mesh: number, count: number, ranges: number): Record<string, 
     joinLeast: 100 / (count + 1),
     leavePlaces: (100 * leave.places) / placesOf(before),
     leaveOwned: (100 * leave.owners) / ranges,
-    // Who leaves a mesh of R leaves its places to nobody.
+    // In a mesh of only R members, no other member can take over the leaving member's replicas.
     leaveLeast: 100 / count,
     joinPlacesOverOwn: join.places / Math.max(1, joined.rangesOf(joining.store).length),
     leavePlacesOverOwn: leave.places / Math.max(1, before.rangesOf(leaving.store).length),
@@ -90,7 +93,7 @@ function moved(after: Placement, before: Placement): { places: number; owners: n
   return { places, owners }
 }
 
-/** Of the time the median: others use the machine too. */
+/** Averages each figure. Time uses the median, because other processes cause outliers. */
 function meanOf(figures: readonly Record<string, number>[]): Record<string, number> {
   const means: Record<string, number> = {}
   for (const name of Object.keys(figures[0] ?? {})) {

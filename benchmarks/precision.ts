@@ -1,4 +1,4 @@
-/** What the precision classes buy: one-shots at 3,000 a second of each class, alone and beside a full load of others. */
+/** Compares the precision classes at 3,000 one-off tasks per second, with and without a full background load. */
 
 import { createNode, type Precision } from '../src/index.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'

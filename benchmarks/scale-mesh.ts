@@ -1,4 +1,7 @@
-/** The mesh that the benchmark of scale measures: shipped engines with their default options and a user's thread each, in virtual time. */
+/**
+ * The simulated mesh for the scale benchmark. Each node runs the real engine with default options and an application
+ * thread, in virtual time.
+ */
 
 import { channelPair } from '../sim/channel.ts'
 import type { SimulatedHost } from '../sim/network/host.ts'
@@ -17,7 +20,7 @@ import { Mesh } from '../src/engine/mesh/mesh.ts'
 import type { StoreOp } from '../src/ports/store.ts'
 import { Unhashed } from './membership-mesh.ts'
 
-/** What a node has done since its start. */
+/** A node's counters since its start. */
 export interface Work {
   runs: number
   frames: number
@@ -28,7 +31,7 @@ export interface Work {
 
 const SYNC_MS = 0.5
 const CALL_MS = 0.05
-/** Longer than it takes until all stores are in step. */
+/** Long enough for all members to synchronize. */
 const QUIET_MS = 5000
 
 export class ScaleMesh {
@@ -41,7 +44,7 @@ export class ScaleMesh {
     this.nodes = Array.from({ length: size }, (_, i) => new ScaleNode(this, network.host(`node-${i}`)))
   }
 
-  /** `copies`: so many meshes of that size side by side, which know nothing of each other. */
+  /** Bootstraps `copies` independent meshes of `size` nodes each. */
   static async founded(size: number, copies: number): Promise<ScaleMesh> {
     const mesh = new ScaleMesh(size * copies)
     const addresses = mesh.nodes.map(({ host }) => host.address)
@@ -56,7 +59,7 @@ export class ScaleMesh {
     return mesh
   }
 
-  /** Moves time until the promise has settled. */
+  /** Advances virtual time until the promise settles. */
   async finish(work: Promise<unknown>): Promise<void> {
     let isOver = false
     const over = (): void => {

@@ -1,8 +1,10 @@
 /**
- * Whether a task costs more in a larger mesh: 3, 10 and 30 simulated nodes, each with the same load. Frames, bytes and writes are
- * counted in virtual time, and the same in each run. CPU time is that of the one thread which has all engines, their users and the
- * simulator, without sockets, ciphers and disks. It grows with the engines that share a heap and a cache, so the largest mesh is
- * to be compared with as many nodes in meshes of 3.
+ * Measures whether a task costs more in a larger mesh, with 3, 10 and 30 simulated nodes and the same load per node.
+ * The counts of frames, bytes and writes are deterministic.
+ *
+ * CPU time covers the one thread that runs all engines, applications and the simulator, without sockets, encryption or
+ * disks. It grows with the number of engines that share a heap and cache, so compare the largest mesh with the same
+ * number of nodes in meshes of 3.
  */
 
 import type { Node } from '../src/api/types.ts'
@@ -12,7 +14,7 @@ import { ScaleMesh, type Work } from './scale-mesh.ts'
 
 export interface Load {
   readonly name: string
-  /** Of each node: so many tasks in one call, so often. */
+  /** Tasks per call. Each node makes one call per `everyMs`. */
   readonly tasks: number
   readonly everyMs: number
   readonly call: (node: Node, id: string) => Promise<unknown>
@@ -37,7 +39,7 @@ export const scale: Benchmark = {
   async run({ quick, say }) {
     const results: BenchmarkResult[] = []
     for (const load of LOADS) {
-      // The compiler's work would count for the first size.
+      // Warm up, so that JIT compilation does not count towards the first size.
       await costOf(3, load, quick ? 500 : 8000)
       for (const size of quick ? [3, 10] : [3, 10, 30]) {
         say(`${size} nodes, ${load.name}`)
@@ -49,7 +51,7 @@ export const scale: Benchmark = {
   },
 }
 
-/** All figures but `busiest` are for one task. That is the most bytes that a node has written, over the mean. */
+/** Returns the costs per task. `busiest` is the highest number of bytes written by a node, divided by the mean. */
 export async function costOf(size: number, load: Load, forMs: number, copies = 1): Promise<BenchmarkResult> {
   const mesh = await ScaleMesh.founded(size, copies)
   await carry(mesh, load, forMs / 2, 'first')
@@ -72,7 +74,7 @@ export async function costOf(size: number, load: Load, forMs: number, copies = 1
   }
 }
 
-/** Each node is called at its own instants. Returns the number of tasks, once all have run. */
+/** Applies the load to each node at random offsets. Returns the number of tasks once all have run. */
 async function carry(mesh: ScaleMesh, load: Load, forMs: number, prefix: string): Promise<number> {
   const { clock, random, nodes } = mesh
   const runs = (): number => nodes.reduce((sum, { work }) => sum + work.runs, 0)

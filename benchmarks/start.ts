@@ -1,7 +1,7 @@
 /**
- * What Carillon and job queues cost a program that embeds them, beside a Node without any program: what `npm install` brings, and what a
- * start takes. Each is installed as users do, in a folder of its own, Carillon from what `npm pack` makes. Processes start in turns, and the
- * least CPU time of each counts: other work on the machine only adds to it.
+ * Compares the installed size and startup cost of Carillon and job queues, relative to an empty Node.js program. Each
+ * package is installed in its own folder, Carillon from the output of `npm pack`. The programs run round-robin, and the
+ * lowest CPU time counts, because other load can only increase it.
  */
 
 import { execFile, execFileSync } from 'node:child_process'
@@ -14,13 +14,13 @@ import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 import { freshDir, removeDir } from './measure.ts'
 
 const ROUNDS = 7
-/** Memory is looked at so long after the start, ms. */
+/** Delay between startup and the memory measurement. */
 const REST_MS = 3000
 
-/** A program is given its server's URL, or a folder of its own. */
+/** A measured program. Its argument is a server URL or a data directory. */
 interface Program {
   readonly name: string
-  /** Of the package that it imports; undefined: none. */
+  /** The package that the program imports, if any. */
   readonly from?: string
   readonly server?: 'PostgreSQL' | 'Redis'
   readonly text: string
@@ -83,7 +83,7 @@ export const start: Benchmark = {
         say(`installs ${name}`)
         return install(name, join(dir, name))
       })
-      // Their tables are made once.
+      // Reuse each database across rounds, so that tables are created only once.
       const urls = new Map(PROGRAMS.map(({ name, server }) => [name, server && serverOf(server)]))
       const costs = new Map<string, Cost[]>(PROGRAMS.map(({ name }) => [name, []]))
       for (let round = 0; round < (quick ? 2 : ROUNDS); round++) {
@@ -106,7 +106,7 @@ export const start: Benchmark = {
   },
 }
 
-/** As a user does, without what only development needs. */
+/** Installs the package as a user would, without its development dependencies. */
 function install(name: string, folder: string): BenchmarkResult {
   mkdirSync(folder, { recursive: true })
   writeFileSync(join(folder, 'package.json'), '{ "type": "module", "private": true }')

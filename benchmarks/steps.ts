@@ -1,6 +1,7 @@
 /**
- * Runs of three steps each, whose results are synced before the handler gets them: how many a second, and how long one takes. Over a data
- * directory and PostgreSQL, and beside them DBOS on the same server, as it comes. Then single runs that keep much, and at last runs that wait: what each holds.
+ * Measures the throughput and latency of three-step runs, where each result is synced before the handler receives it.
+ * Compares a data directory, PostgreSQL, and DBOS with default settings on the same server. Also measures runs with
+ * many or large steps, and the memory use of waiting runs.
  */
 
 import { DBOS } from '@dbos-inc/dbos-sdk'
@@ -109,7 +110,7 @@ async function times(n: number, act: () => Promise<unknown>): Promise<ReturnType
   return percentiles(all)
 }
 
-/** One run that does its steps, sleeps, and gets them all again: twice as much should take twice as long. */
+/** Measures one run that executes its steps, waits, and replays them. The time should grow linearly with the size. */
 async function large({ quick, say }: BenchmarkOptions): Promise<BenchmarkResult[]> {
   const results: BenchmarkResult[] = []
   const sizes = [

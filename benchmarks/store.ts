@@ -1,7 +1,7 @@
 /**
- * The disk store alone. Hypothesis: one synced blob of many records costs little more than the fdatasync that it
- * needs, so the journal's speed is the disk's; records one by one, or in batches, cost LevelDB microseconds each.
- * The baseline is an append and fdatasync of the same size on a plain file in the same directory.
+ * Measures LevelDB without the engine. The hypothesis is that a synced blob of many records costs little more than its
+ * fdatasync, while separate records cost microseconds each, even in batches. The baseline is an append and fdatasync of
+ * the same size on a plain file in the same directory.
  */
 
 import { mkdtemp, open, rm } from 'node:fs/promises'
@@ -60,7 +60,7 @@ function syncedBlobs(level: Store, size: number, count: number): Promise<Benchma
   )
 }
 
-/** As the journal drops a segment: 50 keys in one write that is not synced. */
+/** Deletes 50 keys per unsynced write, as the journal does when it drops a segment. */
 function deleteBlobs(level: Store, count: number): Promise<BenchmarkResult> {
   const perCall = 50
   return measured('delete of journal keys, 50 a write', count / perCall, perCall, at => {
@@ -71,7 +71,7 @@ function deleteBlobs(level: Store, count: number): Promise<BenchmarkResult> {
   })
 }
 
-/** Keys come in no order, as those of an index by hash do. */
+/** Writes keys in random order, like a hash index. */
 function indexBatches(level: Store, count: number): Promise<BenchmarkResult> {
   const value = noise(100)
   return measured('index records of 124 bytes, batches of 1000, synced', count, 1000, at => {
@@ -97,7 +97,7 @@ function singleReads(level: Store, count: number, batches: number): Promise<Benc
   })
 }
 
-/** Calls `call` one after the other; `n` and `perSec` count items, of which each call has `perCall`. */
+/** Makes the calls sequentially. `n` and `perSec` count items, and each call handles `perCall` items. */
 async function measured(
   name: string,
   calls: number,

@@ -1,7 +1,7 @@
 /**
- * The same load over each store of one machine: a data directory, and a server of each database that syncs each commit. Beside
- * them the job queues of that database, over the same server, each with a database of its own; and what a million pending tasks
- * take in PostgreSQL. `--stores mongodb,agenda` chooses; one server runs at a time.
+ * Runs the same load on a data directory and on each database, with every commit synced. Job queues run on the same
+ * server, each in its own database. Also measures a million pending tasks in PostgreSQL. `--stores mongodb,agenda`
+ * selects a subset. Only one server runs at a time.
  */
 
 import { DATABASES, type Database } from '../test/support/databases.ts'
@@ -34,7 +34,7 @@ export const stores: Benchmark = {
   },
 }
 
-/** Of Carillon and the job queues over that database, those that are chosen. */
+/** Measures Carillon and the job queues on one database, as far as they are in `chosen`. */
 async function over(
   store: string,
   { name, one }: Database,
@@ -69,7 +69,7 @@ async function measure(
   return rows.map(row => ({ ...row, name: `${name}: ${row.name}` }))
 }
 
-/** Ours over the better of theirs, in tasks a second. */
+/** Returns Carillon's throughput divided by that of the fastest job queue. */
 function lead(name: string, ours: BenchmarkResult[], theirs: BenchmarkResult[][]): BenchmarkResult {
   const [bulk = Number.NaN, callers = Number.NaN] = [0, 1].map(
     row => (ours[row]?.perSec ?? 0) / Math.max(...theirs.map(rows => rows[row]?.perSec ?? 0)),

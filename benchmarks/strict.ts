@@ -1,6 +1,6 @@
 /**
- * Strict tasks beside at-least-once ones, in turns: in bulk at a node that is alone and in a mesh of three, one awaited call at a time, and
- * what they wait after `kill -9` of a node.
+ * Compares exactly-once with at-least-once tasks in alternating rounds: bulk throughput on a standalone node and on
+ * three nodes, and call latency. Also measures exactly-once failover after `kill -9`.
  */
 
 import { createNode } from '../src/index.ts'
@@ -28,7 +28,7 @@ export const strict: Benchmark = {
   },
 }
 
-/** Rates of each guarantee, and of each round what the strict one does of the other. */
+/** Collects the throughput of each guarantee, and the ratio between them in each round. */
 class Rates {
   readonly #place: string
   readonly #rates = new Map<Guarantee, number[]>(GUARANTEES.map(each => [each, []]))

@@ -1,8 +1,8 @@
 /**
- * How many tasks a second one node takes, runs and completes, synced to the disk: in bulk, from 64 callers, and one
- * awaited call at a time. Beside it what the disk can do: synced appends of 100 KB.
+ * Measures how many tasks per second one node schedules and completes with synced writes: in bulk, from 64 callers, and
+ * sequentially. Synced appends of 100 KB show the disk's limit.
  *
- * With `--encrypted` each run has a plain store and an encrypted one, which take turns in being the first.
+ * With `--encrypted`, each run measures a plain and an encrypted store, in alternating order.
  */
 
 import { randomBytes } from 'node:crypto'
@@ -13,10 +13,10 @@ import type { Benchmark, BenchmarkOptions, BenchmarkResult } from './benchmark.t
 import { freshDir, PAYLOAD, percentiles, removeDir, sleep, stopwatch } from './measure.ts'
 
 const BULK = 1000
-/** Bulks under way at a time. */
+/** Number of bulk calls in flight. */
 const DEPTH = 6
 const CALLERS = 64
-/** After this time the callers stop: a slow scheduler is measured by fewer tasks. */
+/** The callers stop after this time, so a slow scheduler is measured with fewer tasks. */
 const CALLERS_MS_MAX = 10_000
 
 let turn = 0
@@ -47,16 +47,16 @@ async function onDisk(
   return results
 }
 
-/** What is measured: it takes tasks, and runs them. */
+/** The scheduler or job queue under test. */
 export interface Scheduler {
   schedule(): Promise<unknown>
   scheduleMany(count: number): Promise<unknown>
-  /** Whether the store has all tasks as completed; `count` is how many were scheduled. */
+  /** Whether all `count` scheduled tasks are stored as completed. */
   hasCompleted(count: number): Promise<boolean>
   close(): Promise<void>
 }
 
-/** One node over that store. */
+/** Starts one Carillon node on the given store. */
 export async function carillon(
   place: Pick<CreateNodeOptions<object>, 'dataDir' | 'store' | 'encryption'>,
   ran: () => void,
@@ -71,7 +71,7 @@ export async function carillon(
   }
 }
 
-/** Bulks, many callers, and one. `share`: of the tasks, for what would take many minutes for all. */
+/** Measures bulk, concurrent and sequential calls. `share` scales the number of tasks down for slow schedulers. */
 export async function load(
   open: (ran: () => void) => Promise<Scheduler>,
   { quick, say }: BenchmarkOptions,
@@ -150,7 +150,7 @@ async function bulk(scheduler: Scheduler, count: number): Promise<void> {
   )
 }
 
-/** The floor: nothing that syncs 100 KB at a time can be faster on this disk. */
+/** Measures plain synced appends of 100 KB, which bound the speed of any store on this disk. */
 function disk(dir: string): BenchmarkResult {
   const file = openSync(join(dir, 'floor'), 'w')
   const block = Buffer.alloc(100 * 1024, 7)

@@ -1,4 +1,4 @@
-/** The timing wheel beside a binary heap: add, cancel half, and take the rest out in order. */
+/** Compares the timing wheel with a binary heap: adds timers, cancels half, and fires the rest in order. */
 
 import { TimingWheel } from '../src/engine/timers/timing-wheel.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'

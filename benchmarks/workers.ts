@@ -1,4 +1,4 @@
-/** How many empty runs a second each place carries out: scheduled in bulk on one node in memory, until all are completed. */
+/** Measures the throughput of empty runs for each kind of worker. Tasks are scheduled in bulk on one in-memory node. */
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -9,7 +9,7 @@ import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 import { percentiles, sleep, stopwatch } from './measure.ts'
 
 const BULK = 1000
-/** Bulks under way at a time. */
+/** Number of bulk calls in flight. */
 const DEPTH = 6
 const FILE = new URL('./nothing.ts', import.meta.url)
 const SINGLE = 300
@@ -17,7 +17,7 @@ const SINGLE = 300
 interface Place {
   readonly name: string
   readonly n: number
-  /** Brings the handler there; returns what ends it. */
+  /** Starts the worker. Returns a function that stops it, if one is needed. */
   readonly open: (node: Node) => Promise<(() => void) | undefined>
 }
 
@@ -78,7 +78,7 @@ async function measured({ name, open }: Place, n: number): Promise<BenchmarkResu
   }
   close?.()
   await node.close()
-  // That of other processes is not in it.
+  // The measured CPU time does not include other processes.
   const isAllHere = name === 'inline' || name === 'thread'
   const cpu = isAllHere ? { cpuUsPerTask: cpuUs / n } : {}
   return { name, n, perSec: (n / ms) * 1000, ...cpu, startMs, ...percentiles(times) }

@@ -1,10 +1,10 @@
 /**
- * `npm run build`: the package's `dist`, made anew. It also runs before `npm pack` and `npm publish`, so it works on a fresh clone, and
- * needs no shell.
+ * `npm run build` rebuilds `dist`. It also runs before `npm pack` and `npm publish`, so it must work in a fresh clone
+ * and without a shell.
  *
- * rolldown puts what the package needs of others into its own files: one for each way in and each thread, and parts that several of them share,
- * or that are loaded when they are needed. Outside stay packages with a binary, and those that users bring. tsc writes the types, a file for each
- * file of the source; the page that nodes serve is one more file: dashboard.ts.
+ * rolldown bundles the source and its libraries into one file per entry point and thread, plus shared and lazily loaded
+ * chunks. Native packages and peer dependencies stay external. tsc writes one declaration file per source file, and
+ * dashboard.ts builds the dashboard.
  */
 
 import { spawnSync } from 'node:child_process'
@@ -21,7 +21,7 @@ const { dependencies, peerDependencies, ...about } = JSON.parse(
   readFileSync(join(root, 'package.json'), 'utf8'),
 ) as Record<'dependencies' | 'peerDependencies', Record<string, string>> & { name: string; version: string }
 
-/** What users import. */
+/** The entry points that users import. */
 const ENTRIES = [
   ...[
     'src/index',
@@ -36,7 +36,7 @@ const ENTRIES = [
     'src/integrations/frameworks/shared-node',
   ],
 ]
-/** What is started as a program or a thread. */
+/** The entry points of processes and threads. */
 const PROGRAMS = [
   'src/cli/main',
   'src/cli/check-host',
@@ -44,7 +44,7 @@ const PROGRAMS = [
   'src/adapters/threads/client-thread',
   'src/api/workers/worker-host',
 ]
-/** What is to start quickly, by whom it is for: see `filesOfStarts`. */
+/** The startup paths that must load quickly, by name. See `filesOfStarts`. */
 const STARTS = {
   user: 'src/index.ts',
   engine: 'src/adapters/threads/engine-thread.ts',
@@ -53,7 +53,7 @@ const STARTS = {
   http: 'src/http/index.ts',
   cli: 'src/{check-node,cli/{program,machine,http-node,commands/*}}.ts',
 }
-/** Starts that have much in common which no other one needs. */
+/** Pairs of startup paths that get their own chunk, because they share much code that no other path needs. */
 const PAIRS = ['user-worker', 'engine-client']
 
 if (!existsSync(tsc)) fail('TypeScript is not installed: run `npm ci` first.')
@@ -64,12 +64,12 @@ try {
   await writePrograms()
   await buildPage()
 } catch (error) {
-  // A part of it must not be taken for a build.
+  // Remove partial output, so that it cannot be mistaken for a complete build.
   rmSync(dist, { recursive: true, force: true })
   fail(error instanceof Error ? error.message : String(error))
 }
 
-/** Where a file of the source is in `dist`: there `src` is the root. */
+/** Returns a source file's path in `dist`, which omits the `src` prefix. */
 function placeOf(path: string): string {
   return path.replace(/^src[\\/]/, '').replaceAll(sep, '/')
 }
@@ -82,7 +82,8 @@ async function writePrograms(): Promise<void> {
     platform: 'node',
     external: (id, importer) => {
       const [name = ''] = /^(@[^/]+\/)?[^/]+/.exec(id) ?? []
-      // The text format of metrics takes its types and a context from there, whether its user has that package or not.
+      // Bundle a peer dependency when a library imports it. The metrics serializer needs one even if the user has not
+      // installed it.
       return name in dependencies || (name in peerDependencies && !importer?.includes('node_modules'))
     },
     plugins: [ownPlaces(), cronFieldsOnly()],
@@ -108,8 +109,8 @@ async function writePrograms(): Promise<void> {
 }
 
 /**
- * Modules that the same starts load become one file. Else there would be one for each set of imports that lead to a module, those at need
- * included: 70 for `import 'carillon'`, and each takes a millisecond of CPU.
+ * Groups modules into chunks by the startup paths that load them. By default, each combination of importers, including
+ * dynamic ones, would get a chunk. `import 'carillon'` would then load 70 files, at 1 ms of CPU time each.
  */
 function filesOfStarts(): CodeSplittingGroup[] {
   const startsOf = new Map<string, string[]>()
@@ -123,14 +124,15 @@ function filesOfStarts(): CodeSplittingGroup[] {
         for (const next of graph.getModuleInfo(id)?.importedIds ?? []) loaded.add(next)
       }
     }
-    // Also the check of Node's version: an old one may not be able to load what else would be in its file.
+    // Keep the entry modules out of the groups. This includes the Node.js version check, because an old Node.js may
+    // fail to load the rest of a shared chunk.
     for (const file of Object.values(STARTS).flatMap(filesOf)) startsOf.delete(file)
   }
   const fileOf = (starts: readonly string[] = []): string => {
     const name = starts.join('-')
     return starts.includes('http') ? 'http' : starts.length < 2 || PAIRS.includes(name) ? name : 'shared'
   }
-  // A group takes along what its modules import, so what more starts load has the higher priority.
+  // A group also captures its modules' imports, so groups that more startup paths load need a higher priority.
   return ['engine', 'user', ...PAIRS, 'shared', 'http'].map((file, i) => ({
     debugName: file,
     priority: i,
@@ -141,12 +143,12 @@ function filesOfStarts(): CodeSplittingGroup[] {
   }))
 }
 
-/** One letter beyond Latin-1 doubles the memory that the whole text of a file takes. */
+/** Escapes characters outside Latin-1, because a single one doubles the memory that V8 needs for the file's source. */
 function inLatin1(code: string): string {
   return code.replace(/[^\0-\xff]/g, letter => `\\u${letter.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }
 
-/** A source map without the texts of other packages, which are half of all. */
+/** Removes third-party sources from a source map. They make up half of all source text. */
 function withOwnSources(text: string): string {
   const map = JSON.parse(text) as { sources: string[]; sourcesContent: Array<string | null> }
   const sourcesContent = map.sourcesContent.map((content, i) =>
@@ -155,17 +157,17 @@ function withOwnSources(text: string): string {
   return JSON.stringify({ ...map, sourcesContent })
 }
 
-/** Files that are found beside a module are found beside its place in `dist`, whichever file it has become a part of. */
+/** Rewrites `import.meta.url` to the module's unbundled path in `dist`, so that relative URLs work from any chunk. */
 function ownPlaces(): Plugin {
   return {
     name: 'own-places',
     transform(code, id) {
-      // The bundler's own runtime has no place: a path with its NUL would end a build of Next.js.
+      // Skip the bundler's virtual runtime. The NUL character in its ID would break a Next.js build.
       if (id.startsWith('\0') || id.includes('node_modules') || !code.includes('import.meta.url')) return null
       const place = placeOf(relative(root, id)).replace(/\.ts$/, '.js')
-      // Some bundles of users have no such URL.
+      // `import.meta.url` is undefined in some users' bundles.
       const url = `(import.meta.url && new URL("@dist/${place}", import.meta.url).href)`
-      // Lines stay where they are.
+      // Line numbers do not change, so the source map stays valid.
       return { code: code.replaceAll('import.meta.url', url), map: null }
     },
     renderChunk(code, { fileName }) {
@@ -175,7 +177,7 @@ function ownPlaces(): Plugin {
   }
 }
 
-/** Licences of the packages that are inside, and a list of them for those who look for known faults. */
+/** Writes the licences of the bundled packages, and an SBOM for vulnerability scanners. */
 function writePapers(chunks: readonly OutputChunk[]): void {
   const modules = chunks.flatMap(({ modules }) => Object.keys(modules))
   const folders = new Set(
@@ -214,7 +216,10 @@ function writePapers(chunks: readonly OutputChunk[]): void {
   writeFileSync(join(dist, 'sbom.cdx.json'), `${JSON.stringify(bill, null, 1)}\n`)
 }
 
-/** The types that users can reach from an entry. tsc writes them beside each other: `src`, `testing`, and what that one needs of `sim`. */
+/**
+ * Writes the declarations that are reachable from an entry point. tsc first emits `src`, `testing` and the required
+ * parts of `sim` as sibling folders.
+ */
 function writeTypes(): void {
   const made = join(dist, 'types')
   const { status, signal, error } = spawnSync(
@@ -230,7 +235,7 @@ function writeTypes(): void {
     const text = readFileSync(join(made, name), 'utf8')
     for (const [, path = ''] of text.matchAll(/(?:from |import\(|import )['"](\.[^'"]+)\.[jt]s['"]/g)) {
       const next = join(dirname(name), `${path}.d.ts`)
-      // An example in a comment imports, too.
+      // The file may not exist, because the pattern also matches imports in doc comment examples.
       if (seen.has(next) || !existsSync(join(made, next))) continue
       seen.add(next)
       wanted.push(next)

@@ -1,6 +1,6 @@
 /**
- * `node scripts/dashboard.ts`: the page that every node serves, from `dashboard/` into `dist/page/index.html`. One file with its style and
- * script, which loads nothing else. `npm run build` makes it as well.
+ * `node scripts/dashboard.ts` builds `dashboard/` into `dist/page/index.html`, a self-contained file with inline styles
+ * and script. `npm run build` includes this step.
  */
 
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -29,10 +29,10 @@ export async function buildPage(file = join(root, 'dist', 'page', 'index.html'))
     input: join(root, 'dashboard', 'main.tsx'),
     platform: 'browser',
     plugins: [cronFieldsOnly()],
-    // No Node: the part of a checker that makes programs of texts is left out.
+    // Lets the bundler drop the validator's Node.js-only code generation.
     transform: { define: { 'typeof process': '"undefined"' } },
     onLog(_, { code, message }) {
-      // Else the page would ask for a module of Node, and stay empty.
+      // Fail on any warning. An unresolved Node.js import would leave the dashboard blank.
       throw new Error(`the page can't be built: ${code} ${message}`)
     },
   })
@@ -44,7 +44,8 @@ export async function buildPage(file = join(root, 'dist', 'page', 'index.html'))
   ]
   const style = styles.map(read).join('\n')
   const html = read('dashboard/index.html')
-    // Functions, as a text would have its `$&` replaced. An element ends with its end tag, wherever that stands.
+    // Replacer functions prevent the expansion of `$&`. End tags are escaped, because they close the element even
+    // inside a string.
     .replace('/* style/*.css */', () => style.replaceAll('</style', '<\\/style'))
     .replace('// main.tsx', () => output[0].code.replaceAll(/<\/(script)/gi, '<\\/$1'))
   mkdirSync(dirname(file), { recursive: true })

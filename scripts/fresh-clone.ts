@@ -1,6 +1,6 @@
 /**
- * `node scripts/fresh-clone.ts`: what someone else gets. Clones the last commit into an empty folder and runs the CI's
- * script there, with the machine's own Node and npm; then nothing may have changed in the clone.
+ * `node scripts/fresh-clone.ts` clones the last commit into an empty folder and runs the CI script there with the
+ * system's Node.js and npm. It also fails if the run changes any file in the clone.
  */
 
 import { execFileSync, spawn } from 'node:child_process'

@@ -1,6 +1,6 @@
 /**
- * npm's `prepare`: brings `dist` to a project that installs Carillon from git, or from a folder that was not built. In a
- * checkout of its own `npm ci` needs none, and gets none. It is JavaScript, since that `npm ci` may run with any Node.
+ * npm's `prepare` script. It builds `dist` when a project installs Carillon from git or from an unbuilt folder, but not
+ * for `npm ci` in Carillon's own checkout. This file is JavaScript because `npm ci` may run with any Node.js version.
  */
 
 import { spawnSync } from 'node:child_process'
@@ -8,12 +8,12 @@ import { existsSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
 
 const root = realpathSync(join(import.meta.dirname ?? '.', '..'))
-// The project that is being installed, which is this one in a checkout.
+// The project in which npm runs. In a checkout, this is Carillon itself.
 const project = process.env.npm_config_local_prefix
 const isDependency = project !== undefined && existsSync(project) && realpathSync(project) !== root
 
 if (isDependency && !existsSync(join(root, 'dist'))) {
-  // Nodes before 22.18 take TypeScript only if they are asked to.
+  // Node.js before 22.18 needs a flag to run TypeScript.
   const flags = process.features.typescript ? [] : ['--experimental-strip-types', '--no-warnings']
   const { status } = spawnSync(process.execPath, [...flags, join(root, 'scripts', 'build.ts')], {
     stdio: 'inherit',

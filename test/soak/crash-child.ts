@@ -1,4 +1,7 @@
-/** The process that is killed: schedules all kinds of tasks, runs them, and writes down what it was told and what it saw. */
+/**
+ * The process that crash.ts kills. It schedules and runs all kinds of tasks, and logs acknowledgements and handler
+ * invocations.
+ */
 
 import { openSync, writeSync } from 'node:fs'
 import { createInterface } from 'node:readline'
@@ -11,7 +14,7 @@ interface Payload {
   readonly kind: string
   readonly text: string
   readonly sum: string
-  /** By which process, and when. */
+  /** The process that created the task, and the time. */
   readonly made: string
 }
 
@@ -57,7 +60,7 @@ function task(): TaskOptions & { kind: string; payload: Payload } {
 
 const KINDS = [
   ...['now', 'now', 'now', 'slow', 'later', 'named', 'keyed', 'flaky', 'once', 'exactly', 'parent'],
-  // Only these live for long enough to leave the journal.
+  // Only these tasks live long enough to be flushed to the index.
   'resting',
 ]
 
@@ -90,13 +93,13 @@ if (mode === 'load') {
   console.log('drained')
 }
 
-/** Undefined: the store was away for too long, and the call may have counted or not. */
+/** Returns undefined if the store was unreachable or full. The call may still have taken effect. */
 async function taken<T>(call: () => Promise<T>): Promise<T | undefined> {
   try {
     return await call()
   } catch (error) {
     if (!isCarillonError(error, 'STORE_UNREACHABLE') && !isCarillonError(error, 'STORE_FULL')) {
-      // A node that has lost its place refuses calls before it has closed.
+      // A node that has lost its slot rejects calls before it closes.
       await Promise.race([node.closed.catch(() => undefined), sleep(30_000)])
       throw error
     }
@@ -105,7 +108,7 @@ async function taken<T>(call: () => Promise<T>): Promise<T | undefined> {
   }
 }
 
-/** Whether it was acknowledged. */
+/** Schedules one task. Returns whether the call was acknowledged. */
 async function single(): Promise<boolean> {
   const { kind, ...options } = task()
   const scheduled = await taken(() => node.schedule(options))
@@ -113,7 +116,7 @@ async function single(): Promise<boolean> {
   return scheduled !== undefined
 }
 
-/** Each line of the input asks whether the node goes on. */
+/** Treats each input line as a liveness probe, and responds once a new task is acknowledged. */
 async function answers(): Promise<void> {
   for await (const _ of createInterface(process.stdin)) {
     const late = setTimeout(
@@ -124,7 +127,7 @@ async function answers(): Promise<void> {
     clearTimeout(late)
     console.log('goes on')
   }
-  // The soak is gone.
+  // The parent process has exited.
   process.exit(1)
 }
 

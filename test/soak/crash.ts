@@ -1,11 +1,11 @@
 /**
- * kill -9 in a loop: a real process with a real disk, under load, killed at random moments and started again on the
- * same data directory. What it acknowledged, and what its handlers saw, it writes to a file of its own as it happens
- * (a write() survives the process). The judge reads only that file.
+ * Repeatedly kills a real process under load at random times, and restarts it on the same data directory. The process
+ * logs acknowledgements and handler invocations to a file with write(), which survives the kill. The checker reads only
+ * that log.
  *
- * Over a database the faults of its servers come in turn (failing-database.ts), and the process has to live. Or it stands still
- * past its lease with a write under way, and goes on when another has had its place: it may change nothing, and acknowledge nothing
- * that it was given since.
+ * With a database, the process must also survive each server fault in failing-database.ts. In addition, it is suspended
+ * past its lease with a write in flight, and resumed after another process has taken its slot. It must then neither
+ * change the store nor acknowledge a task that it received after it was cut off.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -24,9 +24,9 @@ import { failingDatabase, type Way } from './failing-database.ts'
 export interface CrashOptions {
   readonly kills: number
   readonly seed: number
-  /** One of DATABASES. Default: level, a data directory. */
+  /** A key of DATABASES. The default, `level`, uses a data directory. */
   readonly store?: string
-  /** Of the database. Default: 1. */
+  /** Number of database servers. Default: 1. */
   readonly servers?: 1 | 3
 }
 
@@ -42,7 +42,7 @@ const DRAIN_MS = 120_000
 const KILLED = 'the node'
 const STALLED = 'a node that stood still'
 
-/** Resolves with what went wrong; prints figures. */
+/** Prints statistics and returns the failures. */
 export async function crash({ kills, seed, store = 'level', servers = 1 }: CrashOptions): Promise<string[]> {
   console.log(
     `crash: ${kills} kills over ${store}${servers === 1 ? '' : `, ${servers} servers`}, seed ${seed}`,
@@ -59,7 +59,7 @@ export async function crash({ kills, seed, store = 'level', servers = 1 }: Crash
   const start = async (mode: 'load' | 'drain'): Promise<Holder> => {
     const way = (await database?.way()) ?? { url: join(dir, 'data'), proxy: undefined }
     const name = `${seed}-${processes.length}`
-    // A kill may have cut the last line.
+    // A kill may have truncated the last line.
     appendFileSync(story, ' TORN\n')
     const began = performance.now()
     const child = spawn(process.execPath, [CHILD, way.url, story, name, mode], {
@@ -106,7 +106,10 @@ export async function crash({ kills, seed, store = 'level', servers = 1 }: Crash
   }
 }
 
-/** Stops the holder until another has had its place and was killed, and lets it go on. Resolves to whether the store then stays as it is. */
+/**
+ * Suspends the slot holder until a successor has taken the slot and been killed. Returns true if resuming the old
+ * holder leaves the store unchanged.
+ */
 async function stall(
   { name, process: child, way: { proxy } }: Holder,
   story: string,
@@ -114,7 +117,7 @@ async function stall(
 ): Promise<boolean> {
   const cutOff = (): void => appendFileSync(story, `H ${name} ${instant()}\n`)
   await goesOn(child)
-  // A write that is held back reaches the server after the other's.
+  // Delay the holder's write, so that it reaches the server after the successor's writes.
   const release = proxy?.hold()
   if (release !== undefined) {
     cutOff()
@@ -133,7 +136,7 @@ async function stall(
   return (await digestOf(next.way.url)) === before
 }
 
-/** Of all that the store has. The story alone would miss a late write of what had been given before. */
+/** Hashes the whole store. The log would not reveal a late write of a task that was submitted earlier. */
 async function digestOf(url: string): Promise<string> {
   const store = await databaseStore(url)
   await store.open()
@@ -160,7 +163,7 @@ function goesOn(child: ChildProcess): Promise<void> {
   return answer
 }
 
-/** Microseconds by a clock that all processes of a machine share. */
+/** Returns microseconds on a clock that all processes of the machine share. */
 export function instant(): number {
   return Number(process.hrtime.bigint() / 1000n)
 }
@@ -174,9 +177,15 @@ interface Found {
 }
 
 /**
- * Lines of the story: `A kind id made` acknowledged, `S kind runId made process` entered, `E kind runId` left, `R kind id made` still there at the end,
- * `D runId` set aside after two kills, `X ...` a broken payload, `H process instant` from then on that process reached the database only after
- * another had its place. `made` is the process that was given the task, and the instant.
+ * Checks the log. In its lines, `made` is the process that created the task, followed by the time.
+ *
+ * - `A kind id made`: the task was acknowledged.
+ * - `S kind runId made process`: the handler started.
+ * - `E kind runId`: the handler returned.
+ * - `R kind id made`: the task still exists at the end.
+ * - `D runId`: the run failed as poison after two kills.
+ * - `X ...`: a payload was corrupt.
+ * - `H process instant`: from this time, the process could not reach the database until it had lost its slot.
  */
 export function judge(text: string): Found {
   const acknowledged = new Map<string, string>()
@@ -190,7 +199,7 @@ export function judge(text: string): Found {
   for (const line of text.split('\n')) {
     if (line.endsWith(' TORN')) continue
     const [what, kind, id, by = '', at, runner] = line.split(' ') as [string, string, string, ...string[]]
-    // A task that is due at once may start where it was given, before it is written.
+    // A task that is due immediately may start in the process that created it before it is written.
     if (runner !== by && Number(at) > (cutOffAt.get(by) ?? Number.POSITIVE_INFINITY))
       failures.push(`written by an earlier holder: ${line}`)
     if (what === 'H') cutOffAt.set(kind, Number(id))
@@ -227,7 +236,7 @@ export function judge(text: string): Found {
   return { failures, acknowledged: acknowledged.size, completed: left.size, duplicates, corrupt }
 }
 
-/** Rejects if the process ends first, or is too slow. */
+/** Waits until the process prints `word`. Rejects on timeout or if the process exits first. */
 function said(child: ChildProcess, word: string, ms: number): Promise<void> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
   const timer = setTimeout(() => reject(new Error(`no "${word}" within ${ms} ms`)), ms)
@@ -248,7 +257,7 @@ function ended(child: ChildProcess): Promise<number | null> {
   return new Promise(resolve => child.once('exit', code => resolve(code)))
 }
 
-/** What every payload carries, so that a broken one shows. */
+/** Computes the checksum that reveals a corrupt payload. */
 export function sumOf(text: string): string {
   return createHash('sha256').update(text).digest('hex').slice(0, 16)
 }

@@ -15,16 +15,16 @@ describe.concurrent.each([
   ['redis', hasRedis],
 ] as const)('three instances over %s', (store, isInstalled) => {
   test.runIf(isInstalled).for([
-    ['refuse nothing in deploys and after kill -9, and one comes back alone', 'rolling'],
-    ['go on by themselves after a restart of the server', 'restart'],
-    ['go on by themselves with a replica that lacks the last moments', 'replica'],
+    ['reject no calls during deploys, after kill -9, or when only one restarts', 'rolling'],
+    ['recover after a database restart', 'restart'],
+    ['recover after failover to a lagging replica', 'replica'],
   ] as const)('%s', inTurn, async ([, scenario]) => {
     expect(await runScenario(scenario, { store, slowestMs })).toEqual([])
   })
 
   if (store === 'postgres')
     test.runIf(isInstalled && hasPgBouncer)(
-      'do the same behind PgBouncer in transaction mode',
+      'reject no calls during deploys and after kill -9 behind PgBouncer in transaction mode',
       inTurn,
       async () => {
         expect(await runScenario('pooler', { store, slowestMs })).toEqual([])

@@ -1,8 +1,9 @@
 /**
- * Three instances of an app over one database, each with ten calls a second (support/instances.ts), and what hosts do to them. In each scenario nothing that
- * was acknowledged is lost, and no instance has more than three connections.
+ * Deployment and outage scenarios for three application instances that share a database and each make ten calls per
+ * second (support/instances.ts). No acknowledged task may be lost, and no instance may use more than three connections.
  *
- * deploy.long.test.ts runs them among other tests; `npm run soak -- deploy` runs them alone on the built package, and judges times as well.
+ * deploy.long.test.ts runs the scenarios among other tests. `npm run soak -- deploy` runs them on the built package and
+ * also checks latency.
  */
 
 import { spawn } from 'node:child_process'
@@ -19,16 +20,19 @@ import { TcpProxy } from '../support/tcp-proxy.ts'
 
 export interface DeployOptions extends Pick<App, 'entry' | 'listen' | 'isOneMachine'> {
   readonly store: 'postgres' | 'redis'
-  /** No call may take so long. After `kill -9` on another machine one about a task of the dead has a lease more. */
+  /**
+   * Latency bound for calls. After `kill -9` on another machine, calls for the dead node's tasks may take one lease
+   * longer.
+   */
   readonly slowestMs: number
-  /** The file that is Carillon in an earlier version. */
+  /** The entry file of an earlier Carillon version. */
   readonly earlier?: string | undefined
   readonly say?: (line: string) => void
 }
 
 const CONNECTIONS_MAX = 3
 const IDLE_MS = 20_000
-/** A run that began so long before a kill may not have been written as ended. */
+/** A run that started within this time of a kill may repeat, because its completion may not have been written. */
 const UNWRITTEN_MS = 1000
 
 class Scene {
@@ -48,13 +52,13 @@ class Scene {
     return this.options.slowestMs === Number.POSITIVE_INFINITY
   }
 
-  /** It is stopped at the end. */
+  /** Registers a resource to stop when the scenario ends. */
   keep<T extends { stop(): Promise<unknown> }>(thing: T): T {
     this.#ends.unshift(() => thing.stop())
     return thing
   }
 
-  /** Three instances under load. */
+  /** Starts three instances under load. */
   async begin({ isPooled = false, entry = this.options.entry } = {}): Promise<void> {
     const { store, listen, isOneMachine } = this.options
     const server = this.keep(
@@ -74,7 +78,10 @@ class Scene {
     if (!holds) this.failures.push(failure)
   }
 
-  /** Judges the calls that are made while `act` lasts. The first ones of an instance wait for its start. */
+  /**
+   * Checks the calls that are made during `act`. An instance's first calls have no latency bound, because they wait for
+   * its startup.
+   */
   async calm(
     what: string,
     act: () => Promise<unknown>,
@@ -137,11 +144,12 @@ class Scene {
       await sleep(leaseMs + 2000)
     }
     await this.calm('kill -9 of one', kill, { namedMs: slowestMs + leaseMs })
-    // Its own runs, and those that others ran for it: what it sent last may begin there a moment later.
+    // This covers the killed node's own runs and those that it dispatched to other nodes, which may start just after
+    // the kill.
     await this.nothingLost('after it', ({ at }) => Math.abs(at - killedAt) < UNWRITTEN_MS)
   }
 
-  /** Calls may be refused while the server is away. */
+  /** Checks the recovery from a database outage. Calls may be rejected during the outage. */
   async outage(what: string, act: () => Promise<void>): Promise<void> {
     const { app } = this
     const began = Date.now()
@@ -149,7 +157,7 @@ class Scene {
     const from = Date.now()
     const isServed = (): boolean => {
       const taken = app.notes.filter(({ kind, at, ms = 0 }) => kind === 'taken' && at - ms > from)
-      // Only a call without an id shows that the instance's own place is back.
+      // Only a call without an ID proves that the instance has regained its own slot.
       return app.living.every(({ name }) =>
         [true, false].every(named => taken.some(({ by, isNamed }) => by === name && isNamed === named)),
       )
@@ -157,7 +165,7 @@ class Scene {
     while (!isServed() && Date.now() - from < 60_000) await sleep(100)
     this.options.say?.(`${what}: all take calls ${Date.now() - from} ms after the server is back`)
     this.check(isServed(), `${what}: not all take calls again`)
-    // Runs that were under way between two instances are lost with the messages.
+    // Runs in flight between two instances may repeat, because their messages are lost.
     await this.nothingLost(what, ({ at }) => at > began - 4000)
     await this.calm(`${what}, later`, () => sleep(LEASE_MS + 1000))
     this.check(app.living.length === 3, `${what}: an instance has ended: ${app.lines.join('\n')}`)
@@ -182,7 +190,7 @@ function hasTimedOut({ why = '', ms = 0 }: Note): boolean {
 const NO_LIMITS = { plainMs: Number.POSITIVE_INFINITY }
 
 const SCENARIOS = {
-  /** Rolling deploys of both kinds, `kill -9`, and then all are stopped, and one comes back. */
+  /** Runs both kinds of rolling deploy and a `kill -9`. Then stops all instances and restarts one. */
   async rolling(scene: Scene) {
     await scene.begin()
     await scene.deploys()
@@ -197,7 +205,9 @@ const SCENARIOS = {
     scene.check((await app.lost()).length === 0, 'not all has run at the one that came back')
   },
 
-  /** What three instances cost that have had a little work. The bounds are those of PostgreSQL without addresses. */
+  /**
+   * Measures the idle cost after a short load. The bounds apply only to PostgreSQL with messaging through the database.
+   */
   async idle(scene: Scene) {
     await scene.begin()
     const { app, server, url, options } = scene
@@ -221,7 +231,7 @@ const SCENARIOS = {
     await scene.kill()
   },
 
-  /** The server crashes, and is back after longer than a lease. */
+  /** The database server crashes and stays down for longer than a lease. */
   async restart(scene: Scene) {
     await scene.begin()
     await scene.outage('a restart of the server', async () => {
@@ -231,7 +241,7 @@ const SCENARIOS = {
     })
   },
 
-  /** A replica that has not received the last second takes the place of the server. */
+  /** The database fails over to a replica that lacks the last second of writes. */
   async replica(scene: Scene) {
     await scene.begin()
     const { server, app } = scene
@@ -262,7 +272,7 @@ const SCENARIOS = {
     )
   },
 
-  /** From an earlier version to this one, back, and forth again: those have their own times and connections. */
+  /** Upgrades, rolls back and upgrades again. The earlier version is not held to the latency and connection bounds. */
   async upgrade(scene: Scene) {
     const { earlier, entry } = scene.options
     await scene.begin({ entry: earlier })
@@ -277,7 +287,7 @@ const SCENARIOS = {
 
 export type Scenario = keyof typeof SCENARIOS
 
-/** Returns what went wrong. */
+/** Returns the failures. */
 export async function runScenario(name: Scenario, options: DeployOptions): Promise<string[]> {
   const scene = new Scene(options)
   try {
@@ -295,12 +305,12 @@ export async function runScenario(name: Scenario, options: DeployOptions): Promi
 }
 
 const ROOT = join(import.meta.dirname, '../..')
-/** The last release that keeps tasks in databases. */
+/** The release that the upgrade scenario starts from. */
 const RELEASED = 'c2b3e37e'
 
 interface SoakOptions extends Pick<DeployOptions, 'store' | 'listen' | 'isOneMachine'> {
   readonly scenario: string | undefined
-  /** So many processes beside them use all the time that they get. */
+  /** Number of busy-loop processes that compete for the CPU. */
   readonly busy: number
 }
 

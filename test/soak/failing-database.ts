@@ -1,21 +1,21 @@
-/** The servers of a database for a node under load, which crash, and lose their connections, while the node lives on. */
+/** Database servers that crash and drop connections while a node keeps running under load. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Cluster, Database, Member, Server } from '../support/databases.ts'
 import { TcpProxy } from '../support/tcp-proxy.ts'
 
-/** Of one process to the database. */
+/** One process's route to the database. */
 export interface Way {
   readonly url: string
-  /** Undefined: the servers of a cluster tell their own addresses. */
+  /** Undefined for a cluster, whose servers advertise their own addresses. */
   readonly proxy: TcpProxy | undefined
 }
 
-/** `goesOn` resolves once the node has acknowledged a task that it was given after the call. */
+/** `goesOn()` resolves once the node has acknowledged a new task. */
 export type Fault = (way: Way, goesOn: () => Promise<void>) => Promise<void>
 
 export interface FailingDatabase {
-  /** By what they are called in the figures. */
+  /** The faults, by their name in the report. */
   readonly faults: Readonly<Record<string, Fault>>
   way(): Promise<Way>
   stop(): Promise<void>

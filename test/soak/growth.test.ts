@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { growthOf, median } from './growth.ts'
 
-test('what rises and stays is no growth, what goes on rising is, and a peak is nothing', () => {
+test('growthOf reports a continued rise, but ignores an initial rise and a single peak', () => {
   expect(growthOf([1, 5, 9, 10, 10, 10, 10, 10, 10])).toBe(0)
   expect(growthOf([10, 10, 10, 10, 10, 10, 11, 12, 13])).toBeCloseTo(0.2)
   expect(growthOf([10, 10, 10, 10, 10, 10, 10, 99, 10])).toBe(0)
@@ -9,6 +9,6 @@ test('what rises and stays is no growth, what goes on rising is, and a peak is n
   expect(growthOf([1, 2])).toBeNaN()
 })
 
-test('the median lies in the middle', () => {
+test('median handles odd and even numbers of values', () => {
   expect([median([3, 1, 2]), median([4, 1, 2, 3])]).toEqual([2, 2.5])
 })

@@ -1,6 +1,6 @@
-/** Whether a measure grows for as long as something runs: what rises in the beginning and stays there is no growth. */
+/** Detects whether a metric keeps growing. An initial rise that levels off does not count. */
 
-/** By how much the last third lies above the third before it, as a share of that; medians, so that a peak says nothing. */
+/** Returns the relative growth from the middle third to the last third of the samples. Uses medians to ignore peaks. */
 export function growthOf(samples: readonly number[]): number {
   const third = Math.floor(samples.length / 3)
   if (third === 0) return Number.NaN

@@ -1,6 +1,6 @@
 /**
- * Meshes that run for virtual hours under a gentle pace of faults, and are left in peace at the end of each: nothing that an
- * engine holds may grow from hour to hour. The judge is `limits`.
+ * Simulates meshes for several virtual hours, with infrequent faults and a quiet period at the end of each hour. The
+ * `limits` checker verifies that no engine state grows from hour to hour.
  */
 
 import { runMesh } from '../../sim/mesh/run.ts'
@@ -9,7 +9,7 @@ const MIXES = ['task-calm', 'task-crash', 'task-moves', 'task-partition']
 const HOURS = 6
 const NODES = 4
 
-/** Which mix a seed gets follows from the seed alone. Resolves with a sentence for each that failed. */
+/** Returns a message for each failure. The seed determines the mix. */
 export async function hours({ seeds, seed: first }: { seeds: number; seed: number }): Promise<string[]> {
   console.log(
     `hours: seeds ${first} to ${first + seeds - 1}, ${HOURS} virtual hours each, in turn ${MIXES.join(', ')}`,

@@ -1,4 +1,7 @@
-/** `npm run soak -- NAME`: what takes too long for `npm run test:all`. The latest totals are in docs/internals/testing.md. */
+/**
+ * `npm run soak -- NAME` runs a test that takes too long for `npm run test:all`. The latest totals are in
+ * docs/internals/testing.md.
+ */
 
 import { parseArgs } from 'node:util'
 import { DATABASES } from '../support/databases.ts'

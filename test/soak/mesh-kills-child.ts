@@ -1,4 +1,4 @@
-/** One of the nodes that are killed: schedules what it owns, runs it, and writes down what it was told and what it saw. */
+/** A node that mesh-kills.ts kills. It schedules and runs tasks, and logs acknowledgements and handler invocations. */
 
 import { openSync, writeSync } from 'node:fs'
 import { SeededRandom } from '../../sim/seeded-random.ts'
@@ -7,11 +7,11 @@ import { driveSetAside } from './set-aside.ts'
 
 const [data, story, name, ...addresses] = process.argv.slice(2) as [string, string, string, ...string[]]
 const [listen, ...join] = addresses as [string, ...string[]]
-/** A URL, and no directory: each task is kept once, in the database that all share. */
+/** With a database URL, all nodes share the database and each task has one replica. */
 const isInDatabase = data.includes('://')
 const SIZE = 3
 const file = openSync(story, 'a')
-/** Every line at once, and whole: the processes share the file. */
+/** Writes each line with one synchronous call, because the processes share the file. */
 const note = (...words: readonly (string | number)[]): void => void writeSync(file, `${words.join(' ')}\n`)
 const random = new SeededRandom(name)
 const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms))
@@ -41,7 +41,7 @@ process.stdin.on('end', () => void node.close({ graceMs: 1000 }).then(() => proc
 void settle()
 await Promise.all(Array.from({ length: WORKERS }, load))
 
-/** Says so once all are there, it keeps, without doubt, what it should, and no copy is missing. */
+/** Prints `settled` once all members are live and all ranges are up to date and fully replicated. */
 async function settle(): Promise<void> {
   for (let turn = 0; ; turn++) {
     const { mesh } = await node.status()
@@ -55,10 +55,10 @@ async function settle(): Promise<void> {
   console.log('settled')
 }
 
-/** Nothing is killed any more. */
+/** Retries poison runs after the last kill. */
 async function rest(): Promise<void> {
   for (;;) {
-    // Somebody else may have driven it by now, or this node close.
+    // Another node may already have retried the run, or this node may be closing.
     await driveSetAside(node, () => undefined).catch(() => undefined)
     await sleep(1000)
   }
@@ -76,7 +76,7 @@ async function load(): Promise<void> {
       })
       note('A', id)
     } catch (error) {
-      // Another node owns it; or too few have confirmed it: nobody was told yes.
+      // These errors mean that the task was not acknowledged, so it is not required to run.
       if (isCarillonError(error, 'CLOSED')) return
       if (!isCarillonError(error, 'NOT_OWNER') && !isCarillonError(error, 'NOT_DURABLE')) throw error
     }

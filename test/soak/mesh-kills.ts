@@ -1,6 +1,7 @@
 /**
- * kill -9 in a mesh of real processes on loopback, under load: one of three is killed at a random moment, and started again
- * with its disk; every third time without it, as a new store. Or all keep their tasks once, in one database. What was acknowledged and what ran the nodes write to a file as it happens; the judge reads only that.
+ * Repeatedly kills and restarts one of three real processes under load. Every third kill also deletes the node's data,
+ * so that it returns as a new member. Alternatively, the nodes share a database with one replica per task. The nodes
+ * log acknowledgements and runs to a file, and the checker reads only that log.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -16,7 +17,7 @@ import { freePort } from '../support/free-port.ts'
 export interface MeshKillsOptions {
   readonly kills: number
   readonly seed: number
-  /** One of DATABASES, or level. */
+  /** A key of DATABASES, or `level`. */
   readonly store: string
 }
 
@@ -32,14 +33,14 @@ interface Started {
 
 const CHILD = fileURLToPath(new URL('./mesh-kills-child.ts', import.meta.url))
 const NODES = 3
-/** So many kills, and the disk of the last one goes, too. */
+/** Every nth kill also deletes the node's data. */
 const WIPED_EVERY = 3
 const SETTLED_MS = 240_000
 const DRAIN_MS = 60_000
-/** Runs of the dead are to begin again before that. */
+/** An interrupted run that restarts later than this is reported as slow. */
 const SLOW_MS = 2000
 
-/** Resolves with what went wrong; prints figures. */
+/** Prints statistics and returns the failures. */
 export async function meshKills({ kills, seed, store }: MeshKillsOptions): Promise<string[]> {
   console.log(`mesh-kills: ${kills} kills, seed ${seed}, ${store}`)
   const server = await DATABASES[store]?.one('crashed')
@@ -71,7 +72,7 @@ export async function meshKills({ kills, seed, store }: MeshKillsOptions): Promi
       killed.push({ pid: child.pid as number, at: Date.now() })
       child.kill('SIGKILL')
       await gone
-      // Long enough for the others to go on, or not: a process may be back at once.
+      // Vary the downtime, so that the node returns sometimes before and sometimes after the failover.
       await sleep(random.float() * 3000)
       if (server === undefined && kill % WIPED_EVERY === WIPED_EVERY - 1)
         rmSync(join(dir, `${at}`, 'db'), { recursive: true })
@@ -99,7 +100,7 @@ export async function meshKills({ kills, seed, store }: MeshKillsOptions): Promi
   }
 }
 
-/** In order. */
+/** Returns a quantile of `times`, which must be sorted. */
 function atShare(times: readonly number[], share: number): number {
   return times[Math.min(times.length - 1, Math.floor(times.length * share))] ?? 0
 }
@@ -108,9 +109,9 @@ interface Found {
   readonly failures: string[]
   readonly acknowledged: number
   readonly completed: number
-  /** Runs that were completed, and started once more. */
+  /** Number of runs that started again after completing. */
   readonly again: number
-  /** From a kill to the next start of a run that was with the dead, in order. */
+  /** Sorted delays from a kill to the restart of each interrupted run. */
   readonly againMs: readonly number[]
   readonly late50: number
   readonly late99: number
@@ -165,7 +166,7 @@ export function judge(story: string, kills: readonly Kill[]): Found {
   }
 }
 
-/** All that was acknowledged has completed, or the time is over. */
+/** Waits until all acknowledged tasks have completed or the timeout expires. */
 async function drained(story: string): Promise<void> {
   for (const until = performance.now() + DRAIN_MS; performance.now() < until; await sleep(1000))
     if (judge(readFileSync(story, 'utf8'), []).failures.length === 0) return

@@ -1,6 +1,7 @@
 /**
- * Three real processes under an even load for half an hour: each task fires once, and neither memory nor handles grow. Memory
- * rises in the first minutes, as requests are remembered for a minute, history fills up, and the heap takes its size.
+ * Runs three real processes under constant load, for 30 minutes by default. Each task must run once, and memory and
+ * handles must not keep growing. Memory rises in the first minutes while the request log, the history and the heap
+ * reach their steady size.
  */
 
 import { type Answer, BenchMesh } from '../../benchmarks/mesh-nodes.ts'
@@ -8,7 +9,7 @@ import { growthOf, median } from './growth.ts'
 
 const PER_SECOND = 500
 const SAMPLE_MS = 10_000
-/** Of the last third over the third before it: more than what garbage collection makes of it by chance. */
+/** Allowed growth from the middle third to the last third of the run. It leaves room for garbage collection noise. */
 const MEMORY_GROWTH_MAX = 0.1
 const HANDLES_GROWTH_MAX = 0.05
 
@@ -24,7 +25,7 @@ export async function meshLoad({ minutes }: { readonly minutes: number }): Promi
     const samples: Sample[][] = mesh.nodes.map(() => [])
     const until = Date.now() + minutes * 60_000
     let [scheduled, fired, sampledAt] = [0, 0, Date.now()]
-    /** Tasks that a call did not acknowledge, by why: each may be there all the same. */
+    /** Counts of unacknowledged tasks by error message. These tasks may still have been created. */
     const refused = new Map<string, number>()
     const late: number[] = []
     for (let i = 0; Date.now() < until; i++) {
@@ -85,7 +86,7 @@ function judged(name: string, samples: readonly Sample[]): string[] {
       `${median(handles)} handles, growth ${percent(growth.handles)}; ${samples.length} samples`,
   )
   const failures: string[] = []
-  // Also of too few samples, of which NaN is the growth.
+  // The negation also catches NaN, which means that there were too few samples.
   if (!(growth.memory <= MEMORY_GROWTH_MAX))
     failures.push(`${name}: its memory grows by ${percent(growth.memory)}`)
   if (!(growth.handles <= HANDLES_GROWTH_MAX))

@@ -1,4 +1,4 @@
-/** One of the nodes that are cut off: makes the calls that it is asked to make, runs what is due, and writes down what it saw. */
+/** A node of the partition soak test. It executes the parent's requests, runs tasks and logs handler invocations. */
 
 import { openSync, writeSync } from 'node:fs'
 import { createNode, isCarillonError, type Run } from '../../src/index.ts'
@@ -14,7 +14,7 @@ const [data, story, self, network, founders, ...addresses] = process.argv.slice(
 ]
 const [listen, ...join] = addresses as [string, ...string[]]
 const file = openSync(story, 'a')
-/** Every line at once, and whole: the processes share the file. */
+/** Writes each line with one synchronous call, because the processes share the file. */
 const note = (kind: 'S' | 'E', run: Run<unknown>): void =>
   void writeSync(
     file,

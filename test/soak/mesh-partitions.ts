@@ -1,8 +1,7 @@
 /**
- * Meshes of real processes on machines in miniature, cut into parts while users call through every node: halves, one alone,
- * one way only, lossy, flapping, and one that stands still. Then all is mended, and within 10 s all copies are equal on
- * the disks, one node owns each range, and nothing that was acknowledged is lost. The same is asked of nodes that are
- * restarted one after the other, and of ten that join at once.
+ * Partitions a mesh of real processes in network namespaces while clients call every node. The scenarios cover splits,
+ * isolation, one-way loss, random loss, flapping, suspension, rolling restarts and ten concurrent joins. Within 10 s of
+ * recovery, all replicas must be equal on disk and each range must have one owner. No acknowledged task may be lost.
  */
 
 import { readFileSync } from 'node:fs'
@@ -29,28 +28,28 @@ import { LONG, SCENARIOS, type Scenario } from './partition-scenarios.ts'
 
 export interface MeshPartitionsOptions {
   readonly seed: number
-  /** Undefined: one after the other. */
+  /** If undefined, all long scenarios run sequentially. */
   readonly scenario: string | undefined
 }
 
 const SETTLED_MS_MAX = 120_000
-/** Membership says in which time a silent node is found; a busy machine takes longer. */
+/** Timeout for detecting a partition. It exceeds the protocol's detection time to allow for a busy machine. */
 const NOTICED_MS_MAX = 90_000
 const CALM_MS = 3000
-/** A restart takes so long, without the start and the end. */
+/** Downtime of a restart, excluding shutdown and startup. */
 const AWAY_MS = 1000
-/** What is allowed from the heal to equal disks. */
+/** Time allowed from recovery until the replicas are equal on disk. */
 const EQUAL_MS = 10_000
-/** One look before, to see how soon it is; and later ones for those that were late. */
+/** When to check for convergence. The checks before and after the deadline show how long it really takes. */
 const LOOKS_MS = [5000, EQUAL_MS, 20_000, 40_000]
-/** What was acknowledged runs; it may be late. */
+/** Time allowed from recovery until all acknowledged tasks have run. */
 const DRAINED_MS_MAX = 60_000
-/** Then all is well: every call is acknowledged. */
+/** Duration of the load after recovery, in which every call must succeed. */
 const AFTER_MS = 3000
 const REPLICAS = 3
 const TOLD_MAX = 5
 
-/** Resolves with what went wrong; prints figures. */
+/** Prints statistics and returns the failures. */
 export async function meshPartitions({ seed, scenario }: MeshPartitionsOptions): Promise<string[]> {
   const all = Object.keys(SCENARIOS)
   if (scenario !== undefined && !all.includes(scenario))
@@ -97,7 +96,7 @@ async function one(name: string, seed: number, scratch: string): Promise<string[
     const attempts = await drained(machines, acknowledged, healedAt)
     const [view] = await viewsOf(machines)
     let listings = await machines.listings()
-    // The last ends are still on their way: they have as long as changes after the heal.
+    // The last completions may still be replicating, so allow the same convergence time again.
     const until = Date.now() + convergenceMs
     while (view !== undefined && unequal(listings, view).length > 0 && Date.now() < until) {
       await sleep(500)
@@ -113,7 +112,7 @@ async function one(name: string, seed: number, scratch: string): Promise<string[
   }
 }
 
-/** Carries the plan out; resolves, when all is mended, with what was done and when. */
+/** Executes the scenario and restores the network. Returns the injected faults with their times. */
 async function carryOut({ steps }: Scenario, machines: Machines): Promise<Trouble[]> {
   const troubles: Trouble[] = []
   let lost = 0
@@ -145,7 +144,7 @@ async function carryOut({ steps }: Scenario, machines: Machines): Promise<Troubl
   return troubles
 }
 
-/** Whoever is cut off from another has it for away. */
+/** Waits until each node has marked the nodes across the partition as away. */
 async function noticed(machines: Machines, losses: readonly Loss[]): Promise<void> {
   const from = Date.now()
   for (;;) {
@@ -162,7 +161,7 @@ async function noticed(machines: Machines, losses: readonly Loss[]): Promise<voi
   console.log(`  noticed after ${((Date.now() - from) / 1000).toFixed(1)} s`)
 }
 
-/** Looks at views and disks until they are as they should be; what was wrong when the time was over. */
+/** Polls views and disks until they converge. Returns the problems that remained at the deadline. */
 async function looks(machines: Machines, healedAt: number, convergenceMs: number): Promise<string[]> {
   let late: string[] = []
   for (const afterMs of LOOKS_MS) {
@@ -192,7 +191,7 @@ async function viewsOf(machines: Machines): Promise<Array<MeshView | undefined>>
   return Promise.all(machines.all.map(async machine => (await machines.ask(machine))?.mesh))
 }
 
-/** All that was acknowledged has completed, or the time is over. */
+/** Waits until all acknowledged tasks have completed or the timeout expires. */
 async function drained(
   machines: Machines,
   acknowledged: readonly Acknowledged[],

@@ -1,6 +1,6 @@
 /**
- * Many seeds of simulated meshes, in every mix of faults in turn, without tasks or with them; what each failing seed said,
- * how to replay it, and in the end what all of them did. With tasks seeds are short and many.
+ * Simulates many mesh seeds, with or without tasks, and cycles through the fault mixes. Prints each failure with a
+ * replay command, followed by the totals. Runs with tasks use more and shorter seeds.
  */
 
 import { MESH_MIXES } from '../../sim/mesh/mixes.ts'
@@ -8,17 +8,17 @@ import { runMesh } from '../../sim/mesh/run.ts'
 
 const MINUTES = 3
 const TASK_MINUTES = 0.5
-/** How often the state is told, seeds. */
+/** Number of seeds between progress reports. */
 const TOLD_EVERY = 100
 
 export interface MeshSoakOptions {
   readonly seeds: number
-  /** The first. */
+  /** The first seed. */
   readonly seed: number
   readonly hasTasks?: boolean
 }
 
-/** Which mix a seed gets follows from the seed alone. Resolves with a sentence for each that failed. */
+/** Returns a message for each failed seed. The seed determines the mix. */
 export async function mesh({ seeds, seed: first, hasTasks = false }: MeshSoakOptions): Promise<string[]> {
   const mixes = Object.keys(MESH_MIXES).filter(name => (MESH_MIXES[name]?.hasTasks === true) === hasTasks)
   const minutes = hasTasks ? TASK_MINUTES : MINUTES
@@ -54,7 +54,7 @@ export async function mesh({ seeds, seed: first, hasTasks = false }: MeshSoakOpt
   return failures
 }
 
-/** The counters by what they are of, a line each. */
+/** Formats the counters with one line per category. */
 function report(totals: Readonly<Record<string, number>>): string[] {
   const names = Object.keys(totals).sort()
   const line = (title: string, has: (name: string) => boolean): string => {

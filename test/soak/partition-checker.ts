@@ -1,6 +1,6 @@
 /**
- * Judges a mesh that was cut into parts by what its users were told, what its handlers saw, and what lies on its disks. Pure
- * functions; those that run the mesh stand in mesh-partitions.ts.
+ * Pure functions that check a partitioned mesh against its acknowledgements, handler invocations and disk contents.
+ * mesh-partitions.ts runs the mesh.
  */
 
 import { Placement } from '../../src/engine/mesh/ranges/placement/placement.ts'
@@ -8,19 +8,19 @@ import type { MeshView } from '../../src/model/task/views.ts'
 import type { StoreListing } from '../support/store-listing.ts'
 import type { Step } from './partition-scenarios.ts'
 
-/** What a user was told will be done. */
+/** A task that the mesh acknowledged to a client. */
 export interface Acknowledged {
   readonly id: string
-  /** When the call was made that was acknowledged, and when it was. */
+  /** The time of the successful call. `at` is the time of its acknowledgement. */
   readonly calledAt: number
   readonly at: number
-  /** These have to run. */
+  /** The occurrences that must run. */
   readonly instants: readonly number[]
-  /** None has, and until then it has to be armed. */
+  /** The due time of a task that is due after the test. That task must remain scheduled. */
   readonly armedFor: number | undefined
 }
 
-/** What was done to the mesh, and when: epoch ms. */
+/** An injected fault and its time span in epoch milliseconds. */
 export interface Trouble extends Pick<Step, 'losses' | 'stopped' | 'restarted'> {
   readonly from: number
   readonly to: number
@@ -40,18 +40,18 @@ export interface Duplicates {
   readonly runs: number
   /** Completions beyond the first of each. */
   readonly completions: number
-  /** Of the occurrences: those of which two completions came from machines between which frames were lost. */
+  /** Number of duplicated occurrences that involve a suspended node, or two nodes with frame loss between them. */
   readonly acrossCut: number
   /**
-   * The others that ran while something was done to the mesh, told one by one. Also by one node alone: who acts next may
-   * hand it the run again, if it has not heard of the end.
+   * Descriptions of the other duplicates during a fault. Both attempts may be on one node, because a new owner that has
+   * not received the completion can dispatch the run there again.
    */
   readonly inTrouble: readonly string[]
-  /** All others, told one by one. */
+  /** Descriptions of the duplicates that no fault explains. */
   readonly unexplained: readonly string[]
 }
 
-/** What was done shows so much longer: it has to be found out, and views and copies have to meet again. */
+/** How long a fault's effects may outlast it, to allow for detection and convergence. */
 const AFTERMATH_MS = 10_000
 
 export function attemptsOf(story: string): Attempt[] {
@@ -77,7 +77,10 @@ export function attemptsOf(story: string): Attempt[] {
   return attempts
 }
 
-/** Acknowledged instants that no handler completed: a recurring task has those that were to come when it was called for. */
+/**
+ * Lists the acknowledged occurrences that no handler completed. For a recurring task, only occurrences after the call
+ * count.
+ */
 export function missing(acknowledged: readonly Acknowledged[], attempts: readonly Attempt[]): string[] {
   const completed = new Set(
     attempts.filter(({ endedAt }) => endedAt !== undefined).map(({ task, due }) => `${task}@${due}`),
@@ -91,10 +94,10 @@ export function missing(acknowledged: readonly Acknowledged[], attempts: readonl
   )
 }
 
-/** The end of the ids of at-most-once tasks. */
+/** The ID suffix of at-most-once tasks. */
 export const AT_MOST_ONCE = '-amo'
 
-/** Handlers of at-most-once runs that were entered again, for which nothing is an excuse. */
+/** Lists the at-most-once runs that started again. No fault excuses this. */
 export function startedAgain(attempts: readonly Attempt[]): string[] {
   const first = new Map<string, Attempt>()
   const again: string[] = []
@@ -110,7 +113,10 @@ export function startedAgain(attempts: readonly Attempt[]): string[] {
   return again
 }
 
-/** From when an instant was both due and acknowledged to its first start; ascending, of those due in that time. */
+/**
+ * Returns the sorted start delays of the occurrences between `from` and `to`. A delay counts from when the occurrence
+ * was both due and acknowledged.
+ */
 export function latenessOf(
   acknowledged: readonly Acknowledged[],
   attempts: readonly Attempt[],
@@ -172,7 +178,7 @@ function told({ node, startedAt, endedAt }: Attempt): string {
   return `${node} from ${startedAt} to ${endedAt}`
 }
 
-/** What differs between the disks of those that the view lists for each range. */
+/** Lists the records that differ between the replicas of each range. */
 export function unequal(listings: readonly StoreListing[], view: MeshView): string[] {
   const placement = placementOf(view)
   const byStore = new Map(listings.map(listing => [listing.store, listing]))
@@ -189,7 +195,7 @@ export function unequal(listings: readonly StoreListing[], view: MeshView): stri
   return found
 }
 
-/** Acknowledged tasks of later that are not armed, or not on every disk that should have them. */
+/** Lists the acknowledged future tasks that too few disks store with the correct due time. */
 export function unarmed(
   acknowledged: readonly Acknowledged[],
   listings: readonly StoreListing[],
@@ -209,7 +215,10 @@ export function unarmed(
     .map(name => `${name} is on ${copies.get(name) ?? 0} disks`)
 }
 
-/** Why the mesh is not whole: everybody sees all, and each range has one who acts, without doubt. */
+/**
+ * Lists the reasons why the mesh is unhealthy. All nodes must see each other, and each range must have one up-to-date
+ * owner.
+ */
 export function broken(views: readonly (MeshView | undefined)[]): string[] {
   const [first] = views
   const found: string[] = []
@@ -231,7 +240,7 @@ export function broken(views: readonly (MeshView | undefined)[]): string[] {
   return found
 }
 
-/** As it was founded: three copies, ownership spread. */
+/** Uses the settings that the mesh was bootstrapped with. */
 function placementOf({ stores, ranges }: MeshView): Placement {
   return new Placement(stores, { ranges: ranges.of, replicas: 3, ownership: 'spread' })
 }

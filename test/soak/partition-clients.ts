@@ -1,6 +1,6 @@
 /**
- * The users of a mesh that is cut into parts: one at each node, and it asks the others in turn when its own refuses. What they
- * were told is what the judge holds the mesh to; what got no answer may run or not.
+ * The clients of the partition soak test. Each node has one client, which tries the other nodes if its own rejects a
+ * call. The checker requires acknowledged tasks to run. Unacknowledged tasks may or may not run.
  */
 
 import { SeededRandom } from '../../sim/seeded-random.ts'
@@ -8,23 +8,23 @@ import { type Acknowledged, AT_MOST_ONCE } from './partition-checker.ts'
 import type { Answer, Machines, Planned } from './partition-machines.ts'
 
 const PAUSE_MS = 70
-/** A user that waits does not keep from calling. */
+/** Maximum concurrent calls per client, so that one slow call does not stop the load. */
 const CALLS_MAX = 40
 const DUE_MS_MAX = 4000
-/** Of the tasks so many are for much later: they have to be armed, and not to have run. */
+/** Fraction of tasks that are due after the test and must remain scheduled. */
 const LATER_SHARE = 0.1
-/** And so many come more than once, until what is due last. */
+/** Fraction of tasks that recur. */
 const RECURRING_SHARE = 0.1
 const LATER_MS = 3_600_000
 const EVERY_MS = 800
 const TIMES = 4
 const GUARANTEES = ['at-least-once', 'exactly-once', 'at-least-once', 'at-most-once'] as const
-/** Nobody else owns it, too few have it, or it closes: another node may know better. */
+/** Error codes after which the client tries the next node. */
 const AGAIN = ['NOT_OWNER', 'NOT_DURABLE', 'CLOSED', 'ENGINE_STOPPED']
 
 export class Clients {
   readonly acknowledged: Acknowledged[] = []
-  /** Calls that were refused, or not answered, by every node, by code. */
+  /** Counts of the calls that no node acknowledged, by last error code. */
   readonly failed = new Map<string, number>()
   readonly #machines: Machines
   readonly #random: SeededRandom
@@ -43,7 +43,7 @@ export class Clients {
     for (const machine of this.#machines.all) void this.#load(machine)
   }
 
-  /** No more new calls; resolves when all have been answered. */
+  /** Stops making calls and waits for those in flight. */
   async end(): Promise<void> {
     this.#isOver = true
     await Promise.all(this.#underWay)
@@ -74,13 +74,13 @@ export class Clients {
       return [{ id, every: EVERY_MS, start: now + EVERY_MS, end: instants.at(-1), misfire: 'all' }, instants]
     }
     const at = now + Math.floor(this.#random.float() * DUE_MS_MAX)
-    // An at-most-once run need not be there: it is only held to start no second time.
+    // An at-most-once run is not required to start. It only must not start twice.
     const guarantee = GUARANTEES[this.#made % GUARANTEES.length]
     if (guarantee === 'at-most-once') return [{ id: `${id}${AT_MOST_ONCE}`, at, guarantee }, []]
     return [{ id, at, guarantee }, [at]]
   }
 
-  /** `instants`: those that have to run. */
+  /** `instants` lists the occurrences that must run. */
   async #schedule(machine: number, task: Planned, instants: readonly number[]): Promise<void> {
     let answer: Answer | undefined
     const { all } = this.#machines
@@ -94,7 +94,7 @@ export class Clients {
         return
       }
       if (answer?.code !== undefined && !AGAIN.includes(answer.code)) break
-      // Nobody takes a schedule that is over already.
+      // Every node rejects a schedule that has already ended.
       if (task.end !== undefined && Date.now() >= Number(task.end)) break
     }
     const why = answer?.code ?? 'no answer'

@@ -28,7 +28,7 @@ const CUT: Trouble = {
   losses: [{ from: 1, to: 0, percent: 100 }],
 }
 
-test('a run that was acknowledged has to be completed, not only started', () => {
+test('an acknowledged run counts as missing until it completes', () => {
   const attempts = attemptsOf(STORY)
   const acknowledged = [
     { id: 'a', calledAt: 0, at: 0, instants: [10], armedFor: undefined },
@@ -37,12 +37,12 @@ test('a run that was acknowledged has to be completed, not only started', () => 
   expect(missing(acknowledged, attempts).map(each => each.split(',')[0])).toEqual(['b@30', 'b@40'])
 })
 
-test('a recurring task that was called for late need not have run before', () => {
+test('occurrences before the schedule call do not count as missing', () => {
   const late = [{ id: 'b', calledAt: 30, at: 30, instants: [30, 40], armedFor: undefined }]
   expect(missing(late, attemptsOf(STORY)).map(each => each.split(',')[0])).toEqual(['b@40'])
 })
 
-test('nothing starts early', () => {
+test('a run that starts before its due time is reported', () => {
   expect(early(attemptsOf(STORY))).toEqual([])
   expect(early(attemptsOf('S a@10 a 0 9 10'))).toEqual(['a@10 started 1 ms early'])
 })
@@ -56,7 +56,7 @@ test('lateness counts from when a task was both due and acknowledged', () => {
   expect(latenessOf(acknowledged(10), attempts, 31)).toEqual([])
 })
 
-test('what was completed twice has its reason in a cut between those who did it', () => {
+test('a partition between two nodes explains their duplicate completion', () => {
   const attempts = attemptsOf(STORY)
   expect(duplicatesOf(attempts, [CUT])).toMatchObject({
     runs: 1,
@@ -69,7 +69,7 @@ test('what was completed twice has its reason in a cut between those who did it'
   expect(duplicatesOf(attempts, [{ ...CUT, losses: [], stopped: [1] }])).toMatchObject({ acrossCut: 1 })
 })
 
-test('what was completed twice in a calm has no reason', () => {
+test('a duplicate completion without a fault is reported as unexplained', () => {
   const attempts = attemptsOf(STORY)
   expect(duplicatesOf(attempts, []).unexplained).toEqual([
     'a@10 completed on 0 from 10 to 20, 1 from 5000 to 5010',
@@ -81,7 +81,7 @@ test('what was completed twice in a calm has no reason', () => {
   expect(duplicatesOf(same, []).unexplained).toHaveLength(1)
 })
 
-test('disks are compared where the view lists them, and nowhere else', () => {
+test("only the disks of a range's replicas are compared", () => {
   const names = ['a', 'b', 'c'].map(letter => letter.repeat(32))
   const view = viewOf(names)
   const here = (record: string) => new Map([[0, new Map([['x', { dueAt: 5, record }]])]])
@@ -94,7 +94,7 @@ test('disks are compared where the view lists them, and nowhere else', () => {
   expect(unequal(nothing, view)[0]).toMatch(/^range 0, x: .*not there/)
 })
 
-test('a task of later is armed for its instant on every disk', () => {
+test('a future task must be stored with its due time on every replica', () => {
   const records = new Map([[0, new Map([['x', { dueAt: 5, record: '' }]])]])
   const listings = ['a', 'b', 'c'].map(store => listing(store, records))
   const later = (armedFor: number) => [{ id: 'x', calledAt: 0, at: 0, instants: [], armedFor }]
@@ -103,7 +103,7 @@ test('a task of later is armed for its instant on every disk', () => {
   expect(unarmed(later(5), listings.slice(1), 3)).toEqual(['x for 5 is on 2 disks'])
 })
 
-test('a mesh is whole when all see all, alike, and each range has one who acts without doubt', () => {
+test('a healthy mesh has one shared view and one up-to-date owner per range', () => {
   const whole = [viewOf(['a', 'b'], { owned: 1 }), viewOf(['a', 'b'], { owned: 0 })]
   expect(broken(whole)).toEqual([])
   expect(broken([whole[0], undefined])).toEqual(['node 1 does not answer'])

@@ -1,4 +1,4 @@
-/** The machines of a mesh that is cut into parts: starting them, asking them, stopping them all at once, and reading their disks. */
+/** Controls the node processes of the partition soak test: starts, queries and suspends them, and reads their disks. */
 
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -15,7 +15,7 @@ export type Planned = Pick<TaskOptions, 'at' | 'every' | 'start' | 'end' | 'misf
   readonly id: string
 }
 
-/** What a machine is asked: to schedule a task, to close, or else how it sees the mesh. */
+/** Asks a node to schedule `task`, or to close if `isLast` is set. Otherwise, asks for its view of the mesh. */
 export interface Request {
   readonly number: number
   readonly isLast?: true
@@ -25,18 +25,18 @@ export interface Request {
 }
 
 export interface Answer {
-  /** Of the request; 0: its node has started. */
+  /** The request number. 0 announces that the node has started. */
   readonly number: number
-  /** Of the error with which the call was refused. */
+  /** The error code, if the call was rejected. */
   readonly code?: string
   readonly mesh?: MeshView | undefined
 }
 
 const CHILD = fileURLToPath(new URL('./mesh-partitions-child.ts', import.meta.url))
-/** Of ten at once on a busy machine, too. */
+/** Long enough for ten concurrent starts on a busy machine. */
 const START_MS_MAX = 240_000
 const END_MS_MAX = 60_000
-/** A call is refused after 5 s to 15 s; a machine that stands still never answers. */
+/** A running node rejects a call within 5 to 15 s, but a suspended node never responds. */
 const ASK_MS_MAX = 20_000
 
 export class Machines {
@@ -62,7 +62,7 @@ export class Machines {
     this.#switch = new Switch(family)
   }
 
-  /** Those whose nodes have been started. */
+  /** The indexes of the machines that have been started. */
   get all(): number[] {
     return [...this.#children.keys()]
   }
@@ -73,7 +73,7 @@ export class Machines {
     await Promise.all(Array.from({ length: count }, (_, i) => this.#start(from + i)))
   }
 
-  /** Closes a node in an orderly way, and starts it again after this time. */
+  /** Shuts a node down gracefully and restarts it after `awayMs`. */
   async restart(machine: number, awayMs: number): Promise<void> {
     const child = this.#children[machine] as ChildProcess
     child.removeAllListeners('exit')
@@ -86,7 +86,7 @@ export class Machines {
   }
 
   async #start(machine: number): Promise<void> {
-    // Who comes later must not found a mesh of its own, however late it reaches the others.
+    // A joining node must not bootstrap its own mesh, however long it takes to reach the others.
     const founders = machine < this.#founders ? this.#founders : 0
     const others = Array.from({ length: this.#count }, (_, i) => i).filter(other => other !== machine)
     const addresses = [machine, ...others].map(each => this.#switch.address(each))
@@ -107,14 +107,14 @@ export class Machines {
     this.#started.add(machine)
   }
 
-  /** Undefined: no answer in time. */
+  /** Resolves with undefined if the node does not respond in time. */
   ask(machine: number, task?: Planned): Promise<Answer | undefined> {
     const number = ++this.#asked
     const { promise, resolve } = Promise.withResolvers<Answer | undefined>()
     const tooLate = setTimeout(() => resolve(undefined), ASK_MS_MAX)
     this.#waiting.set(number, resolve)
     const child = this.#children[machine]
-    // Who is being restarted takes no calls; one that waited until it can would be made late.
+    // Do not queue a call for a restarting node, because it would be executed late.
     if (child?.connected === true && this.#started.has(machine))
       child.send(task === undefined ? { number } : { number, task })
     else resolve(undefined)
@@ -124,7 +124,7 @@ export class Machines {
     })
   }
 
-  /** Returns how many frames were lost of those that should be until now. */
+  /** Replaces the loss rules. Returns the number of frames that the previous rules dropped. */
   lose(losses: readonly Loss[]): number {
     return this.#switch.lose(losses)
   }
@@ -137,7 +137,7 @@ export class Machines {
     this.#children[machine]?.kill('SIGCONT')
   }
 
-  /** What is on all disks in one moment: the machines stand still while these are copied. */
+  /** Returns a snapshot of all disks. The nodes are suspended while their data is copied. */
   async listings(): Promise<StoreListing[]> {
     const copy = join(this.#dir, 'copy')
     for (const machine of this.all) this.stop(machine)
@@ -163,7 +163,7 @@ export class Machines {
   }
 }
 
-/** A node has died, of which no test may be told by silence. */
+/** Throws, so that a node's unexpected exit cannot go unnoticed. */
 function fail(why: string): never {
   throw new Error(why)
 }

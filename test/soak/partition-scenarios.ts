@@ -1,27 +1,27 @@
-/** What is done to the network, or to a node, of a mesh that is cut into parts: plans made from a seed before anything runs. */
+/** The network and node faults of the partition soak test. Each plan is derived from a seed before the test runs. */
 
 import type { SeededRandom } from '../../sim/seeded-random.ts'
 import type { Loss } from '../support/namespaces.ts'
 
 export interface Scenario {
   readonly machines: number
-  /** The first ones found the mesh. */
+  /** The first `founders` machines bootstrap the mesh. */
   readonly founders: number
   readonly network: 'local' | 'lan'
-  /** In order. After the last all is well. */
+  /** The steps run in order. The network is restored after the last one. */
   readonly steps: readonly Step[]
 }
 
 export interface Step {
-  /** From when it was done; `isNoticed`: from when both sides of the cut have the other for away. */
+  /** Duration of the fault. With `isNoticed`, it counts from when both sides have detected the partition. */
   readonly forMs: number
   readonly isNoticed: boolean
   readonly losses: readonly Loss[]
-  /** These stand still. */
+  /** The machines to suspend. */
   readonly stopped: readonly number[]
-  /** These are closed and started again, one after the other, each when all is well. */
+  /** The machines to restart sequentially. The mesh settles after each restart. */
   readonly restarted: readonly number[]
-  /** So many more come at once. */
+  /** Number of new nodes that join concurrently. */
   readonly joining: number
 }
 
@@ -31,18 +31,18 @@ const CUT_MS = 20_000
 type Plan = (random: SeededRandom) => Scenario
 
 export const SCENARIOS: Readonly<Record<string, Plan>> = {
-  /** Nothing happens: nothing may run twice. */
+  /** Without faults, no task may run twice. */
   calm: () => scenario([step(10_000)]),
   isolated: random => scenario([noticed(CUT_MS, between([pick(random, MACHINES)], MACHINES))]),
   halves: random => scenario([noticed(CUT_MS, between(half(random), MACHINES))]),
-  /** All hear of one another, but for what one of them says. */
+  /** One node's outbound traffic is dropped. */
   'one-way-out': random => scenario([step(CUT_MS, from(pick(random, MACHINES)))]),
-  /** One hears nothing, and is heard. */
+  /** One node's inbound traffic is dropped. */
   'one-way-in': random => scenario([step(CUT_MS, from(pick(random, MACHINES)).map(turned))]),
-  /** One does not hear one other. */
+  /** Traffic between two nodes is dropped in one direction. */
   'one-way-pair': random => scenario([step(CUT_MS, from(pick(random, MACHINES)).slice(0, 1))]),
   loss: () => scenario([step(30_000, everywhere(MACHINES, 30))]),
-  /** The same halves part and meet again, for a moment each time. */
+  /** The same partition starts and ends repeatedly at short intervals. */
   'flip-flop': random => {
     const cut = between(half(random), MACHINES)
     const steps: Step[] = []
@@ -50,13 +50,16 @@ export const SCENARIOS: Readonly<Record<string, Plan>> = {
       steps.push(step(500 + Math.floor(random.float() * 2500), steps.length % 2 === 0 ? cut : []))
     return scenario(steps)
   },
-  /** Other halves each time, long enough for both to go on alone, and too short to settle. */
+  /**
+   * Each partition splits the nodes differently and lasts long enough for failover. The pauses are too short for the
+   * mesh to settle.
+   */
   'flip-flop-slow': random =>
     scenario(
       [0, 1, 2].flatMap(() => [step(CUT_MS, between(half(random), MACHINES)), step(4000)]).slice(0, -1),
     ),
   stopped: random => scenario([{ ...step(30_000), stopped: [pick(random, MACHINES)] }]),
-  /** As a new version is rolled out. */
+  /** Rolling restarts, as in a deploy. */
   rolling: () => ({
     machines: 3,
     founders: 3,
@@ -64,7 +67,7 @@ export const SCENARIOS: Readonly<Record<string, Plan>> = {
     steps: [{ ...step(0), restarted: [0, 1, 2, 0, 1, 2] }],
   }),
   joins: () => ({ machines: 13, founders: 3, network: 'lan', steps: [{ ...step(0), joining: 10 }] }),
-  /** What `npm run test:all` has the time for. */
+  /** A scenario that is short enough for `npm run test:all`. */
   short: random => ({
     machines: 3,
     founders: 3,
@@ -73,7 +76,7 @@ export const SCENARIOS: Readonly<Record<string, Plan>> = {
   }),
 }
 
-/** Those of a whole soak. */
+/** The scenarios of a full soak test. */
 export const LONG = Object.keys(SCENARIOS).filter(name => name !== 'short')
 
 function scenario(steps: readonly Step[]): Scenario {

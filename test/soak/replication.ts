@@ -1,10 +1,10 @@
-/** Many seeds of the explorer of replication, two processes at a time, each mix by turns. */
+/** Runs many seeds of the replication explorer in two parallel processes, cycling through the mixes. */
 
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 
 const AT_A_TIME = 2
-/** Seeds of one process; its faults are told when it ends. */
+/** Seeds per process. Failures are collected when the process exits. */
 const SLICE = 250
 
 export async function replication(options: {

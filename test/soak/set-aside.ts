@@ -1,4 +1,7 @@
-/** What two kills have hit is set aside, and completes once somebody asks for it: the soaks do. */
+/**
+ * Retries the runs that failed as poison because two kills interrupted them, so that the soak tests can require every
+ * run to complete.
+ */
 
 import type { Node } from '../../src/index.ts'
 

@@ -1,6 +1,6 @@
 /**
- * Many seeds of the simulator, mix by mix, two processes at a time: crashes that tear and lose unsynced writes, full and
- * failing disks, clocks that jump, and a draw of all.
+ * Runs many standalone simulator seeds in two parallel processes. The mixes cover crashes with torn or lost writes,
+ * full and failing disks, clock jumps, and random combinations of these.
  */
 
 import { spawn } from 'node:child_process'
@@ -8,7 +8,7 @@ import { join } from 'node:path'
 
 const MIXES = ['crash', 'disk', 'clock', 'all']
 const AT_A_TIME = 2
-/** Seeds of one process; its faults are told when it ends. */
+/** Seeds per process. Failures are collected when the process exits. */
 const SLICE = 125
 
 export async function simulation(options: {

@@ -1,4 +1,4 @@
-/** The test of recurrence in time zones, with all of them: `npm test` takes one of eight. */
+/** Runs the recurrence test in all time zones. By default, that test covers one zone in eight. */
 
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
