@@ -10,7 +10,7 @@ import {
   type DatabaseStoreOptions,
 } from '../../src/adapters/stores/databases/database-store.ts'
 import type { StoreOp } from '../../src/ports/store.ts'
-import { type StoreUnderTest, storeConformance } from './store.ts'
+import { type ConformanceOptions, type StoreUnderTest, storeConformance } from './store.ts'
 
 export interface DatabaseUnderTest {
   /** Each call connects as if from a separate process. */
@@ -25,7 +25,7 @@ export const NEVER_MS = 2 ** 30
 export function databaseConformance(
   name: string,
   make: () => Promise<Connect | DatabaseUnderTest>,
-  options = { runs: 10 },
+  options: ConformanceOptions = { runs: 10 },
 ): void {
   const made = async (): Promise<DatabaseUnderTest> => {
     const database = await make()

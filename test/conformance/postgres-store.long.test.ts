@@ -53,7 +53,7 @@ describe.runIf(hasPostgres)('on a server', () => {
   storeConformance(
     'a store on PostgreSQL',
     under(() => server.database()),
-    { runs: 30 },
+    { runs: 30, canRollBack: true },
   )
 
   test('synced and unsynced writes survive kill -9 of the server while the store stays open', async () => {
@@ -91,6 +91,6 @@ describe.runIf(hasPostgres)('on a server', () => {
     afterAll(() => pooler.stop())
 
     const url = (): string => server.database().replace(`:${server.port}`, `:${pooler.port}`)
-    storeConformance('a store on PostgreSQL', under(url), { runs: 30 })
+    storeConformance('a store on PostgreSQL', under(url), { runs: 30, canRollBack: true })
   })
 })

@@ -13,7 +13,7 @@ for (const clearsRanges of [true, false])
         server: { save: async () => database.save(), goBack: async () => database.goBack() },
       }
     },
-    { runs: 30 },
+    { runs: 30, canRollBack: true },
   )
 
 databaseConformance('a database in memory that returns half of each page', async () => {

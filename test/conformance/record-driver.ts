@@ -12,6 +12,7 @@ import type {
 } from '../../src/adapters/stores/databases/records/driver.ts'
 import { isTransientStoreError } from '../../src/errors.ts'
 import { type DatabaseUnderTest, databaseConformance } from './database.ts'
+import type { ConformanceOptions } from './store.ts'
 
 interface DriverUnderTest extends Pick<DatabaseUnderTest, 'server'> {
   readonly connect: () => Promise<RecordDriver>
@@ -24,7 +25,7 @@ const ALL = { gte: new Uint8Array(0), lt: Uint8Array.of(255, 255), reverse: fals
 export function recordDriverConformance(
   name: string,
   make: () => Promise<DriverUnderTest>,
-  options = { runs: 10 },
+  options: ConformanceOptions = { runs: 10 },
 ): void {
   databaseConformance(
     name,

@@ -45,7 +45,7 @@ describe.runIf(hasRedis)('on a server', () => {
         dispose: async () => {},
       }
     },
-    { runs: 30 },
+    { runs: 30, canRollBack: true },
   )
 
   test('writes survive kill -9 of the server, and the store recovers', async () => {

@@ -1,7 +1,7 @@
 /** Conformance tests for Store. `settle` awaits a store promise, and advances the virtual clock if there is one. */
 
 import fc from 'fast-check'
-import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import { afterEach, assert, beforeEach, describe, expect, test } from 'vitest'
 import type { CursorOptions, Store, StoreCursor, StoreOp } from '../../src/ports/store.ts'
 import { CursorChecker } from './cursor-checker.ts'
 
@@ -18,10 +18,16 @@ export interface StoreUnderTest {
   dispose(): Promise<void>
 }
 
+export interface ConformanceOptions {
+  readonly runs: number
+  /** Adds the tests that roll the server back. They require `server` and `again`. */
+  readonly canRollBack?: boolean
+}
+
 export function storeConformance(
   name: string,
   make: () => Promise<StoreUnderTest>,
-  options: { readonly runs: number },
+  options: ConformanceOptions,
 ): void {
   describe(`${name} conforms to Store`, () => {
     let subject: StoreUnderTest
@@ -285,39 +291,41 @@ export function storeConformance(
       )
     })
 
-    test('restores recent writes that the server lost', async () => {
-      const { server } = subject
-      if (server === undefined) return
-      await settle(store.write([put('a', '1'), put('b', '1')], { sync: true }))
-      await server.save()
-      await settle(store.write([put('a', '2'), del('b'), put('c', '2')], { sync: false }))
-      await settle(store.clear({ gte: bytes('c'), lt: bytes('d') }))
-      await settle(store.write([put('d', '2')], { sync: true }))
-      await server.goBack()
-      expect(shown(await readAll(settle, store, everything, 10))).toEqual(['a=2', 'd=2'])
-      await server.goBack()
-      expect(await settle(store.getMany([bytes('b')]))).toEqual([undefined])
-      await server.goBack()
-      await settle(store.write([put('e', '3')], { sync: true }))
-      await settle(store.close())
-      store = subject.again?.() ?? store
-      await settle(store.open())
-      expect(shown(await readAll(settle, store, everything, 10))).toEqual(['a=2', 'd=2', 'e=3'])
-    })
+    if (options.canRollBack) {
+      test('restores recent writes that the server lost', async () => {
+        const { server } = subject
+        assert(server !== undefined)
+        await settle(store.write([put('a', '1'), put('b', '1')], { sync: true }))
+        await server.save()
+        await settle(store.write([put('a', '2'), del('b'), put('c', '2')], { sync: false }))
+        await settle(store.clear({ gte: bytes('c'), lt: bytes('d') }))
+        await settle(store.write([put('d', '2')], { sync: true }))
+        await server.goBack()
+        expect(shown(await readAll(settle, store, everything, 10))).toEqual(['a=2', 'd=2'])
+        await server.goBack()
+        expect(await settle(store.getMany([bytes('b')]))).toEqual([undefined])
+        await server.goBack()
+        await settle(store.write([put('e', '3')], { sync: true }))
+        await settle(store.close())
+        store = subject.again?.() ?? store
+        await settle(store.open())
+        expect(shown(await readAll(settle, store, everything, 10))).toEqual(['a=2', 'd=2', 'e=3'])
+      })
 
-    test('keeps working after the server rolls back to before the store was opened', async () => {
-      const { server, again } = subject
-      if (server === undefined || again === undefined) return
-      await settle(store.write([put('a', '1')], { sync: true }))
-      await settle(store.close())
-      await server.save()
-      store = again()
-      await settle(store.open())
-      await settle(store.write([put('b', '2')], { sync: true }))
-      await server.goBack()
-      await settle(store.write([put('c', '3')], { sync: true }))
-      expect(shown(await readAll(settle, store, everything, 10))).toEqual(['a=1', 'b=2', 'c=3'])
-    })
+      test('keeps working after the server rolls back to before the store was opened', async () => {
+        const { server, again } = subject
+        assert(server !== undefined && again !== undefined)
+        await settle(store.write([put('a', '1')], { sync: true }))
+        await settle(store.close())
+        await server.save()
+        store = again()
+        await settle(store.open())
+        await settle(store.write([put('b', '2')], { sync: true }))
+        await server.goBack()
+        await settle(store.write([put('c', '3')], { sync: true }))
+        expect(shown(await readAll(settle, store, everything, 10))).toEqual(['a=1', 'b=2', 'c=3'])
+      })
+    }
 
     async function takeStep(step: Step, model: Map<string, string>, cursors: OpenCursor[]): Promise<void> {
       if (step.kind === 'write') {

@@ -81,7 +81,10 @@ test('a payload that fails an asynchronous schema fails the run permanently', as
   const task = await node.schedule({ name: 'later', payload: 'one', retry: 5 })
   await expect(task.result()).rejects.toMatchObject({ code: 'RUN_FAILED' })
   const [run] = await node.runs(task.id)
-  expect(run).toMatchObject({ attempt: 1, error: { code: 'INVALID', message: /expected a number/ } })
+  expect(run).toMatchObject({
+    attempt: 1,
+    error: { code: 'INVALID', message: expect.stringContaining('expected a number') },
+  })
   expect(await resultOf(await node.schedule({ name: 'later', payload: 1 }))).toBe(2)
 })
 

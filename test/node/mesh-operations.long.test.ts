@@ -8,6 +8,7 @@ import { HttpClient } from '../../src/http/client.ts'
 import { createNode, isCarillonError, type Node, type Run } from '../../src/index.ts'
 import { freePort } from '../support/free-port.ts'
 import { checkLatencyInSoak } from '../support/latency.ts'
+import { eventually } from '../support/loopback-nodes.ts'
 
 interface Made {
   readonly node: Node<{ readonly work: (run: Run<unknown>) => undefined }>
@@ -45,14 +46,6 @@ async function start(name: string, to: readonly string[], expected?: number): Pr
   const made = { node, address, client: new HttpClient({ url, token, timeoutMs: 60_000 }) }
   open.add(made)
   return made
-}
-
-/** Polls in real time, because other threads do not share a virtual clock. */
-async function eventually(holds: () => Promise<boolean> | boolean, what: string, ms = 60_000): Promise<void> {
-  for (const until = performance.now() + ms; !(await holds()); ) {
-    if (performance.now() > until) throw new Error(`not within ${ms} ms: ${what}`)
-    await new Promise(resolve => setTimeout(resolve, 50))
-  }
 }
 
 /** Waits until `live` nodes are live and all ranges are fully replicated. */

@@ -17,8 +17,8 @@ afterEach(async () => {
   if (bed.isUp) await bed.stop()
 })
 
-async function started(options: ConstructorParameters<typeof NodeFixture>[0] = {}): Promise<NodeFixture> {
-  bed = new NodeFixture(options)
+async function started(...options: ConstructorParameters<typeof NodeFixture>): Promise<NodeFixture> {
+  bed = new NodeFixture(...options)
   await bed.start()
   return bed
 }
@@ -105,14 +105,17 @@ test('misfire: skip drops a daily occurrence that is 10 hours late, but not one 
   expect(bed.entered).toHaveLength(1)
 })
 
-test('a 900 ms handler on a 1 s interval misses no occurrence', async () => {
-  await started({ concurrency: 1 } as never)
-  bed.handle('work', () => bed.sleep(900))
-  for (const misfire of ['once', 'skip', 'all'] as const) await schedule({ every: '1s', misfire })
-  await bed.until(100 * SECOND + 950)
-  expect(bed.entered).toHaveLength(100)
-  expect(bed.eventsOf('missed')).toEqual([])
-})
+test.each(['once', 'skip', 'all'] as const)(
+  'a 900 ms handler on a 1 s interval misses no occurrence with misfire %s',
+  async misfire => {
+    await started({}, { concurrency: 1 })
+    bed.handle('work', () => bed.sleep(900))
+    await schedule({ every: '1s', misfire })
+    await bed.until(100 * SECOND + 950)
+    expect(bed.entered).toHaveLength(100)
+    expect(bed.eventsOf('missed')).toEqual([])
+  },
+)
 
 test('a triggered run starts together with the catch-up run once the handler is registered', async () => {
   await started()

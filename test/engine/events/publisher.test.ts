@@ -65,7 +65,6 @@ function start(record: TaskRecord, count = 1): void {
 const numbers = () => sent.map(({ first, events }) => [first, events.length])
 
 test('run events are produced only while they have a subscriber', () => {
-  const mail = recordOf('mail')
   expect(eventPublisher.wants('mail')).toBe(false)
   eventPublisher.setSubscribed('events', true)
   expect([areWatched, eventPublisher.wants('mail')]).toEqual([false, false])
@@ -77,7 +76,7 @@ test('run events are produced only while they have a subscriber', () => {
   ])
   eventPublisher.setSubscribed('runs/mail', false)
   expect(areWatched).toBe(false)
-  expect(mail.id).toBe('of-mail')
+  expect(eventPublisher.wants('mail')).toBe(false)
 })
 
 test('sends the first event immediately, then about twenty batches per second', async () => {

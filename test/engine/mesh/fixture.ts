@@ -287,6 +287,15 @@ export class MeshFixture {
     return this.nodes.filter(({ isUp }) => isUp)
   }
 
+  /** Partitions these nodes from the others in both directions. */
+  isolate(...nodes: FixtureNode[]): void {
+    const others = this.nodes.filter(node => !nodes.includes(node))
+    this.switch.partition(
+      nodes.map(({ host }) => host),
+      others.map(({ host }) => host),
+    )
+  }
+
   actingFor(range: number): FixtureNode[] {
     return this.up.filter(node => node.engine.mesh?.ranges.owners.owns(range) === true)
   }

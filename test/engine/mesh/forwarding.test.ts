@@ -27,14 +27,6 @@ function strangerTo(id: string): FixtureNode {
   return bed.nodes.find(node => node.isUp && node !== bed.ownerOf(id)) as FixtureNode
 }
 
-function cutOff(...nodes: FixtureNode[]): void {
-  const others = bed.nodes.filter(node => !nodes.includes(node))
-  bed.switch.partition(
-    nodes.map(({ host }) => host),
-    others.map(({ host }) => host),
-  )
-}
-
 test('a batch is split by range and gets one combined response', async () => {
   await founded()
   const [first] = bed.nodes as [FixtureNode]
@@ -122,7 +114,7 @@ test('a call to a crashed owner is resent to the next owner and executed once', 
 test('an isolated node rejects a call by its deadline', async () => {
   await founded()
   const lonely = strangerTo('t')
-  cutOff(lonely)
+  bed.isolate(lonely)
   await bed.advance(3000)
   const began = bed.now
   const call = bed.done(lonely.api.schedule({ id: 't', name: 'work', after: 60_000 }), 30_000)

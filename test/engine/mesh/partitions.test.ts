@@ -12,15 +12,6 @@ afterEach(async () => {
   await bed.stop()
 })
 
-/** Partitions these nodes from the others in both directions. */
-function cutOff(...nodes: FixtureNode[]): void {
-  const others = bed.nodes.filter(node => !nodes.includes(node))
-  bed.switch.partition(
-    nodes.map(({ host }) => host),
-    others.map(({ host }) => host),
-  )
-}
-
 test('a non-owner rejects a call and names the owner', async () => {
   bed = new MeshFixture(3)
   await bed.found()
@@ -40,7 +31,7 @@ test('an isolated owner rejects with NOT_DURABLE, and its write survives the par
   bed.handle('work')
   await bed.found()
   const alone = bed.ownerOf('t')
-  cutOff(alone)
+  bed.isolate(alone)
   const call = bed.done(alone.api.schedule({ name: 'work', id: 't', after: 90_000 }), 10_000)
   await expect(call).rejects.toMatchObject({ code: 'NOT_DURABLE' })
   bed.switch.heal()
@@ -67,7 +58,7 @@ test('a message that is sent again after NOT_DURABLE arrives once', async () => 
   const owner = bed.ownerOf('t')
   await bed.done(owner.api.schedule({ name: 'listen', id: 't' }))
   await bed.advance(2000)
-  cutOff(owner)
+  bed.isolate(owner)
   const send = (value: number): Promise<string> => bed.done(owner.api.send('t', 'go', value), 10_000)
   await expect(send(1)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
   bed.switch.heal()
@@ -83,7 +74,7 @@ test('both sides of a partition may run a task, and replicas converge afterwards
   await bed.found()
   for (let i = 0; i < 20; i++)
     await bed.call(node => node.schedule({ name: 'work', id: `t${i}`, after: 40_000 }))
-  cutOff(bed.nodes[0] as FixtureNode, bed.nodes[1] as FixtureNode)
+  bed.isolate(bed.nodes[0] as FixtureNode, bed.nodes[1] as FixtureNode)
   await bed.advance(50_000)
   bed.switch.heal()
   await bed.settled()
@@ -152,7 +143,7 @@ test('a follow-up is not duplicated on an isolated node during a long partition'
     for (let i = 0; i < 20; i++) await run.schedule({ name: 'second' })
   })
   // Isolate the node before the follow-up is replicated, so that it cannot be acknowledged.
-  bed.handle('second', (_, node: FixtureNode) => node === alone && cutOff(alone))
+  bed.handle('second', (_, node: FixtureNode) => node === alone && bed.isolate(alone))
   bed.handle('tick')
   await bed.found()
   const alone = bed.ownerOf('parent')
@@ -168,7 +159,7 @@ test('a follow-up is not duplicated on an isolated node during a long partition'
 test("a follow-up in another range is not created until its parent's completion is durable", async () => {
   bed = new MeshFixture(3)
   bed.handle('first', async (run, node: FixtureNode) => {
-    cutOff(node)
+    bed.isolate(node)
     for (let i = 0; i < 20; i++) await run.schedule({ name: 'second' })
   })
   bed.handle('second')
@@ -217,7 +208,7 @@ test('result() rejects with NOT_DURABLE on an isolated owner, and the completion
   await bed.advance(500)
   const result = task.result()
   result.catch(() => undefined)
-  cutOff(owner)
+  bed.isolate(owner)
   await expect(bed.done(result, 20_000)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
   bed.switch.heal()
   await bed.settled()
@@ -239,7 +230,7 @@ test('replicas converge if an attempt outlasts a failed attempt on the other sid
     node.schedule({ name: 'flaky', id: 't', after: 10, timeout: 30_000, retry: { max: 5, base: 60_000 } }),
   )
   await bed.advance(1000)
-  cutOff(owner)
+  bed.isolate(owner)
   await bed.advance(12_000)
   expect(entered).toBe(2)
   bed.switch.heal()

@@ -18,14 +18,6 @@ const valuesOf = (entries: SettingEntries) =>
   Object.fromEntries([...entries].map(([name, { value }]) => [name, value]))
 const add = (n: number | undefined): number => (n ?? 0) + 1
 
-function cutOff(nodes: readonly FixtureNode[]): void {
-  const others = bed.nodes.filter(node => !nodes.includes(node))
-  bed.switch.partition(
-    nodes.map(({ host }) => host),
-    others.map(({ host }) => host),
-  )
-}
-
 /** Watches the setting. Returns a live array with the latest values on each node. */
 function watched(name: 'alerts'): object[] {
   const heard: object[] = bed.nodes.map(() => ({}))
@@ -75,7 +67,7 @@ test('the minority side cannot change a setting and catches up after the partiti
   await bed.done(settingsOf(bed.nodes[0]).change('alerts', 'late', 7, null))
   const owner = bed.ownerOf('~/alerts')
   const small = [owner, bed.nodes.find(node => node !== owner) as FixtureNode]
-  cutOff(small)
+  bed.isolate(...small)
   await bed.advance(30_000)
   const [large] = bed.nodes.filter(node => !small.includes(node))
   await expect(bed.done(settingsOf(owner).update('alerts', 'late', add), 20_000)).rejects.toMatchObject({
@@ -100,7 +92,7 @@ test('entries added on both sides of an even split are merged afterwards', async
     FixtureNode,
     FixtureNode,
   ]
-  cutOff([owner, other])
+  bed.isolate(owner, other)
   const changes = [
     settingsOf(owner).change('alerts', 'here', 1, null),
     settingsOf(third).change('alerts', 'there', 2, null),

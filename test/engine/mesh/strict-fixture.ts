@@ -32,13 +32,6 @@ export class StrictFixture extends MeshFixture {
     return this.nodes.filter(each => each !== node) as [FixtureNode, FixtureNode]
   }
 
-  isolate(node: FixtureNode): void {
-    this.switch.partition(
-      [node.host],
-      this.othersThan(node).map(({ host }) => host),
-    )
-  }
-
   /** Gives all links a latency of 40 ms, so that a commit takes long enough to race with. */
   slowLinks(): void {
     this.switch.disturb(this.switch.hosts, this.switch.hosts, { slower: 400 })

@@ -22,10 +22,6 @@ afterEach(async () => {
 
 const hostsBut = (node: FixtureNode) => bed.nodes.filter(each => each !== node).map(({ host }) => host)
 
-function cutOff(node: FixtureNode): void {
-  bed.switch.partition([node.host], hostsBut(node))
-}
-
 function actsFor({ engine }: FixtureNode, id: string): boolean {
   const task = { range: rangeOf(id, RANGES), definition: { policy: { guarantee: 'exactly-once' } } } as const
   return engine.mesh?.ranges.owners.ownsTask(task) === true
@@ -65,7 +61,7 @@ async function begun(ms: number, options: MeshFixtureOptions = {}) {
 test('a completion on an isolated owner emits no event', async () => {
   const { owner, others, told } = await begun(2000)
   for (const node of others) serve(node, 2000)
-  cutOff(owner)
+  bed.isolate(owner)
   await bed.advance(40_000)
   await heal()
   expect(bed.ownerOf('t')).toBe(owner)
@@ -76,7 +72,7 @@ test('a completion on an isolated owner does not resolve result() there', async 
   const { owner, others, task } = await begun(2000)
   for (const node of others) serve(node, 2000)
   const result = task.result()
-  cutOff(owner)
+  bed.isolate(owner)
   await bed.advance(40_000)
   await heal()
   expect(await bed.done(result)).toBe(2)
@@ -104,13 +100,13 @@ test('a completion is reported late if no other node has acquired the epoch', as
 async function takenUnnoticed(owner: FixtureNode, id = 't'): Promise<FixtureNode> {
   const others = bed.nodes.filter(node => node !== owner)
   const acts = (node: FixtureNode): boolean => actsFor(node, id)
-  cutOff(owner)
+  bed.isolate(owner)
   await bed.clock.runUntil(() => others.some(acts), 15_000)
   const second = others.find(acts) as FixtureNode
   const third = others.find(node => node !== second) as FixtureNode
   third.crash()
   bed.switch.heal()
-  cutOff(second)
+  bed.isolate(second)
   await bed.restart(third)
   await bed.advance(15_000)
   return third
@@ -235,7 +231,7 @@ test('an acknowledged cancel wins over a completion on the isolated owner', asyn
   const { owner, task } = await begun(5000)
   // The freeze keeps the next owner from claiming the run.
   await bed.done(owner.api.freeze({ for: '1h', wait: false }))
-  cutOff(owner)
+  bed.isolate(owner)
   await bed.advance(30_000)
   const other = bed.actingFor(RANGE).find(node => node !== owner) as FixtureNode
   expect(await bed.done(other.api.cancel('t'))).toBe(true)
@@ -293,7 +289,7 @@ async function cancelledInCut(what: 'task' | 'run', ms: number) {
   const { owner, others, task, told } = await begun(100_000)
   for (const node of others) serve(node, ms)
   const { id } = what === 'task' ? task : await newestRun(owner)
-  cutOff(owner)
+  bed.isolate(owner)
   await bed.advance(30_000)
   const answer = owner.api.cancel(id)
   await bed.advance(200)
@@ -326,7 +322,7 @@ test('a cancel of an unclaimed run wins over a claim on the isolated owner', asy
   await bed.done(other.api.schedule({ name: 'work', id: 't', every: '1h', guarantee: 'exactly-once' }))
   await bed.done(other.api.trigger('t'))
   await bed.advance(1000)
-  cutOff(owner)
+  bed.isolate(owner)
   const entered: string[] = []
   owner.addWorker('late', { work: (run: Run) => void entered.push(run.taskId) })
   await bed.advance(30_000)

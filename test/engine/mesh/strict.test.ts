@@ -10,14 +10,6 @@ afterEach(async () => {
   await bed.stop()
 })
 
-const cutOff = (node: FixtureNode): void => {
-  const others = bed.nodes.filter(each => each !== node)
-  bed.switch.partition(
-    [node.host],
-    others.map(({ host }) => host),
-  )
-}
-
 const STRICT = ['exactly-once', 'at-most-once'] as const
 
 test.each(STRICT)('fencing tokens of an %s task increase strictly across a failover', async guarantee => {
@@ -75,7 +67,7 @@ test('an isolated node starts no strict run, and its active attempt is supersede
   )
   await bed.advance(1000)
   const first = bed.nodes.find(({ number }) => number === bed.entered[0]?.node) as FixtureNode
-  cutOff(first)
+  bed.isolate(first)
   await bed.advance(50_000)
   expect(bed.entered.filter(({ task }) => task === 'long-2')).toHaveLength(1)
   bed.switch.heal()
@@ -114,7 +106,7 @@ test.each([
     await bed.advance(1000)
     const first = bed.nodes.find(({ number }) => number === bed.entered[0]?.node) as FixtureNode
     if (each.away === 'slept') first.pause(true)
-    else cutOff(first)
+    else bed.isolate(first)
     for (let i = 0; i < 600 && bed.entered.length < 2; i++) await bed.advance(100)
     expect(bed.entered.map(({ attempt }) => attempt)).toEqual([1, 2])
     told.length = 0
@@ -134,7 +126,7 @@ test('assertOwned rejects with UNCONFIRMED on an isolated node', async () => {
     if (run.attempt > 1) return
     // Wait until the start is replicated.
     await node.sleep(200)
-    cutOff(node)
+    bed.isolate(node)
     await run.assertOwned().catch(error => told.push(error.code))
   })
   await bed.found()
@@ -153,7 +145,7 @@ test('an acknowledged cancel prevents the run on both sides of a partition', asy
   await bed.found()
   await bed.call(node => node.schedule({ name: 'work', id: 't', after: 30_000, guarantee: 'exactly-once' }))
   const owner = bed.ownerOf('t')
-  cutOff(owner)
+  bed.isolate(owner)
   await bed.advance(15_000)
   const other = bed.nodes.find(node => node !== owner) as FixtureNode
   expect(await bed.done(other.api.cancel('t'), 20_000)).toBe(true)

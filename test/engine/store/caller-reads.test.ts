@@ -83,7 +83,7 @@ test('a slow read has no deadline once the database is back', async () => {
   await clock.advanceBy(20_000)
   reading.resolve('found')
   await clock.advanceBy(10)
-  expect(told).toEqual([[21_010, 'found']].map(([, what]) => [expect.any(Number), what]))
+  expect(told).toEqual([[21_000, 'found']])
 })
 
 test('a timed-out read is never started, and later reads start after recovery', async () => {

@@ -5,7 +5,7 @@ import { NEVER, Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { StoreChecker } from './checker.ts'
 import { atEveryWrite } from './crash-points.ts'
 import { CALLER, definition, OPTIONS } from './fixture.ts'
-import { carryOut, IDS, SCRIPTS } from './scripts.ts'
+import { carryOut, IDS, SCRIPTS, scriptNamed } from './scripts.ts'
 
 describe('a store that crashes at any write', () => {
   for (const [name, turns] of Object.entries(SCRIPTS)) {
@@ -41,7 +41,7 @@ describe('a store that crashes at any write', () => {
     await atEveryWrite(
       {},
       bed => new StoreChecker(bed, IDS),
-      (bed, judge) => carryOut(bed, judge, SCRIPTS['changes during an index flush'] ?? []),
+      (bed, judge) => carryOut(bed, judge, scriptNamed('changes during an index flush')),
       async ({ bed, where }, judge) => {
         await bed.open()
         await judge.restarted()

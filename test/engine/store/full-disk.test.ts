@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest'
 import type { CarillonError } from '../../../src/errors.ts'
 import { StoreChecker } from './checker.ts'
 import { Crashed, StoreFixture } from './fixture.ts'
-import { carryOut, IDS, SCRIPTS } from './scripts.ts'
+import { carryOut, IDS, scriptNamed } from './scripts.ts'
 
 /** Counts the writes of a script that match `counts`. */
 async function writesOf(script: string, counts: (sync: boolean) => boolean): Promise<number> {
@@ -12,7 +12,7 @@ async function writesOf(script: string, counts: (sync: boolean) => boolean): Pro
   await bed.open()
   let count = 0
   bed.onWrite = (_, sync) => void (counts(sync) && count++)
-  await carryOut(bed, new StoreChecker(bed, IDS), SCRIPTS[script] ?? [])
+  await carryOut(bed, new StoreChecker(bed, IDS), scriptNamed(script))
   return count
 }
 
@@ -56,7 +56,7 @@ describe('a store on a disk that is full', () => {
         },
       )
       const judge = new StoreChecker(bed, IDS)
-      await carryOut(bed, judge, SCRIPTS[script] ?? [])
+      await carryOut(bed, judge, scriptNamed(script))
       await bed.clock.advanceBy(15_000)
       expect(bed.failures.map(String), `full at write ${at} of ${count}`).toEqual([])
       expect(bed.fullness, `full at write ${at} of ${count}`).toEqual([true, false])
@@ -84,7 +84,7 @@ describe('a store on a disk that is full', () => {
           },
         )
         const judge = new StoreChecker(bed, IDS)
-        await untilCrash(carryOut(bed, judge, SCRIPTS[script] ?? []).then(() => bed.clock.advanceBy(2000)))
+        await untilCrash(carryOut(bed, judge, scriptNamed(script)).then(() => bed.clock.advanceBy(2000)))
         if (bed.isAlive) bed.crash({ powerCut: false })
         await expect(bed.open(), `full at write ${at}`).rejects.toMatchObject({ code: 'STORE_FULL' })
         bed.disk.full(false)
@@ -162,7 +162,7 @@ describe('trace 24: a store whose disk fails to sync', () => {
         )
         const judge = new StoreChecker(bed, IDS)
         let writes = 0
-        const died = await carryOut(bed, judge, SCRIPTS[script] ?? []).then(
+        const died = await carryOut(bed, judge, scriptNamed(script)).then(
           () => undefined,
           (error: unknown) => error,
         )

@@ -118,3 +118,9 @@ export const SCRIPTS: Record<string, readonly Turn[]> = {
     ['=c', 'settle'],
   ],
 }
+
+export function scriptNamed(name: string): readonly Turn[] {
+  const script = SCRIPTS[name]
+  if (script === undefined) throw new Error(`No script is named "${name}".`)
+  return script
+}

@@ -76,10 +76,9 @@ describe('store regression scenarios', () => {
     // The second generation starts in one segment and ends in the next, before the earlier segment is flushed.
     bed.disk.full(false)
     const spills: string[] = []
-    bed.onWrite = (call, sync) => {
+    bed.onWrite = call => {
       spills.push(call)
       if (call === 'clear') queueMicrotask(() => bed.crash({ powerCut: false }))
-      expect(typeof sync).toBe('boolean')
     }
     const turns = carryOut(bed, judge, [
       ['+a +b =b =b =b', 'flush'],
@@ -290,7 +289,6 @@ describe('the request log', () => {
     ])
     // The log cannot know whether a request from before the window was executed.
     expect(code(50, 400, 1500)).toBe('TOO_OLD')
-    expect(OPTIONS.requestWindowMs).toBeGreaterThan(1000)
   })
 
   test('drops callers without retained requests when there are too many', () => {

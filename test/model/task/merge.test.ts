@@ -218,11 +218,11 @@ describe('merging definitions', () => {
 })
 
 describe('pause and cancel', () => {
-  test('a concurrent pause does not override a replacement', () => {
+  test('a concurrent pause and replacement both take effect', () => {
     const both = [made(1, 1, { rev: 2, hlc: 5, request: 70, next: 5000 }), paused(2, 1, { hlc: 9 })]
     for (const order of [both, [...both].reverse()]) {
       const record = fold(order, fold([made(FOUNDER, 1)]))
-      expect(record).toMatchObject({ rev: 2, next: 5000 })
+      expect(record).toMatchObject({ rev: 2, next: 5000, paused: true })
       expect(record.definition.requestNumber).toBe(70)
     }
   })

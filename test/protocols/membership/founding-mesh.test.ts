@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { type MemberFixture, MembershipFixture } from '../../support/membership-mesh.ts'
+import { permutations } from '../../support/permutations.ts'
 
 /** Creates `count` fresh nodes that know each other's addresses. */
 function fresh(mesh: MembershipFixture, count: number, expect: number | undefined): MemberFixture[] {
@@ -13,11 +14,6 @@ function fresh(mesh: MembershipFixture, count: number, expect: number | undefine
 
 function foundedMeshes(mesh: MembershipFixture): Set<string> {
   return new Set(mesh.members.flatMap(member => member.founded))
-}
-
-function permutations<T>(items: readonly T[]): T[][] {
-  if (items.length === 0) return [[]]
-  return items.flatMap((item, i) => permutations(items.toSpliced(i, 1)).map(rest => [item, ...rest]))
 }
 
 test('three nodes bootstrap one mesh in any start order', async () => {

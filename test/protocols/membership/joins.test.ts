@@ -9,6 +9,7 @@ import {
   ViewHasher,
 } from '../../../src/protocols/membership/view.ts'
 import { recordOf, startIdOf, storeId } from '../../support/membership.ts'
+import { permutations } from '../../support/permutations.ts'
 
 function viewIdOf(
   stores: Iterable<Parameters<ViewHasher['add']>[0]>,
@@ -52,11 +53,6 @@ function rosterOf(words: readonly Word[]): Roster {
 function contentOf(roster: Roster) {
   const records = [...roster.records].sort((a, b) => (a.store < b.store ? -1 : 1))
   return { records, marks: [...roster.marks].sort(), live: roster.liveCount, id: roster.hash(16, 3) }
-}
-
-function permutations<T>(items: readonly T[]): T[][] {
-  if (items.length === 0) return [[]]
-  return items.flatMap((item, i) => permutations(items.toSpliced(i, 1)).map(rest => [item, ...rest]))
 }
 
 test('merging member records is commutative, associative and idempotent', () => {

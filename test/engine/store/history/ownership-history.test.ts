@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { beforeEach, expect, test } from 'vitest'
 import { OwnershipHistory, SEEN_KEY } from '../../../../src/engine/store/history/ownership-history.ts'
 import type { StoreOp } from '../../../../src/ports/store.ts'
 
@@ -29,8 +29,13 @@ class Disk {
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 
-const disk = new Disk()
-let now = 20_000 * DAY
+let disk: Disk
+let now: number
+
+beforeEach(() => {
+  disk = new Disk()
+  now = 20_000 * DAY
+})
 
 function open(): OwnershipHistory {
   const owners = new OwnershipHistory(disk as never, () => now)
@@ -64,11 +69,9 @@ test('past owners are known except for periods when this node was down', async (
 
 test('ownership changes are capped per day, omitted ones are unknown, and current owners never expire', async () => {
   const owners = open()
-  now = Math.ceil(now / DAY) * DAY
   for (let i = 0; i < 300; i++, now += MINUTE) owners.recordOwners(1, () => `n${i}`)
-  const before = disk.entries.size
   disk.write(owners.takeOps())
-  expect(disk.entries.size - before).toBeLessThanOrEqual(200)
+  expect([...disk.entries.keys()].filter(key => key !== hex(SEEN_KEY))).toHaveLength(200)
   expect(await owners.ownerAt(0, now - 290 * MINUTE)).toBe('n10')
   now += 2 * DAY
   owners.recordOwners(1, () => 'last')
