@@ -1,5 +1,7 @@
 import { expect, test } from 'vitest'
 import { Limits } from '../../../src/engine/limits/limits.ts'
+import { limitsMesh } from '../../../src/engine/mesh/peers/limits.ts'
+import type { LinkResponder } from '../../../src/engine/mesh/peers/links.ts'
 import { ManualClock } from '../dispatch/fixture.ts'
 
 /** Nodes a and b both own the limit's range. They reach the bridge node, but not each other. */
@@ -7,15 +9,23 @@ function bridgedMesh(limit) {
   const clock = new ManualClock()
   const names = ['a', 'b', 'bridge']
   const nodes = {}
+  const linkTo = (node: string) => ({
+    call: (request, responder: LinkResponder) =>
+      clock.setTimer(5, () => responder.answered(JSON.stringify(nodes[node].receive(request)))),
+  })
   for (const self of names) {
-    const mesh = {
+    const stores = names.map(node => ({
+      node,
+      state: node === self || [node, self].includes('bridge') ? 'live' : 'away',
+    }))
+    const mesh = limitsMesh({
+      clock,
       self,
       rangeOf: () => 0,
-      ownerOf: () => self,
-      reunitedAt: Number.NEGATIVE_INFINITY,
-      nodes: () => names.map(node => ({ node, isLive: node === self || [node, self].includes('bridge') })),
-      send: (to, request, done) => clock.setTimer(5, () => done(nodes[to].receive(request))),
-    }
+      nodeFor: () => self,
+      view: () => ({ id: 'bridged', stores }) as never,
+      link: to => linkTo(to) as never,
+    })
     nodes[self] = new Limits({
       clock,
       mesh: () => mesh,

@@ -3,6 +3,7 @@
  * key's range.
  */
 
+import { parseJson } from '../../../model/wire/frame.ts'
 import type { PermitsResponse } from '../../../model/wire/limits.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
@@ -58,7 +59,7 @@ export function limitsMesh({ clock, self, view, rangeOf, nodeFor, link }: Limits
       const peer = link(node)
       if (peer === undefined || peer.isFull) return done(undefined)
       peer.call(request, {
-        answered: response => done(response as PermitsResponse),
+        answered: json => done(parseJson(json) as PermitsResponse),
         refused: () => done(undefined),
         lost: () => done(undefined),
       })
