@@ -235,10 +235,16 @@ export class Notices {
     const { id, child, isPending, run } = state
     return () => {
       if (!this.#isOurs(record)) return
-      if (isPending) return lifecycle.expiry.drop(record)
       const ageMs = now() - record.hlc / 1000
-      if (run === undefined && (ageMs < END_LOST_MS || ownership().mayLackChanges(record.range, ageMs)))
-        return this.#postpone(record, ageMs)
+      const mayLackChanges = ownership().mayLackChanges(record.range, ageMs)
+      if (isPending) {
+        // Until the parent's generations are merged, the earlier one can consume the child's notice and finish.
+        const reportsToEarlier = (child?.definition.extras?.parent?.life ?? inquirer.life) < inquirer.life
+        return reportsToEarlier && mayLackChanges
+          ? this.#postpone(record, ageMs)
+          : lifecycle.expiry.drop(record)
+      }
+      if (run === undefined && (ageMs < END_LOST_MS || mayLackChanges)) return this.#postpone(record, ageMs)
       lifecycle.writer.writeWithFollowUps(
         { record },
         [children.inquiryResponse(inquirer, id, run, child)],
