@@ -7,6 +7,7 @@ import { SimulatedProcess } from '../process.ts'
 import type { Trace } from '../trace.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
 import { findUnconvergedRanges } from './checkers/convergence.ts'
+import { firstMemberLossAt } from './checkers/fault-queries.ts'
 import { type EngineNode, RANGES } from './engine-node.ts'
 import { type NodeSample, sampleNode } from './gauges.ts'
 import type { MeshHistory } from './history.ts'
@@ -135,7 +136,8 @@ export class WindDown {
     const { history } = this.#parts
     history.count('recovered')
     // Record the outage as a fault, because strict tasks have been blocked since the disk was lost.
-    history.injectedFaults.push({ fault: 'lost votes', nodes: [], others: [], from: 0, to: history.now })
+    const from = firstMemberLossAt(history) ?? history.now
+    history.injectedFaults.push({ fault: 'lost votes', nodes: [], others: [], from, to: history.now })
     return true
   }
 

@@ -208,6 +208,15 @@ export function maxNodesDown(history: MeshHistory, since: number, until: number)
   return Math.max(0, ...[since, ...spans.map(({ from }) => from)].map(downAt))
 }
 
+/** Returns the time of the first process exit after which the node did not return with the same disk and member ID. */
+export function firstMemberLossAt({ starts, ends }: MeshHistory): number | undefined {
+  return ends.find(({ node, at }) => {
+    const before = starts.findLast(start => start.node === node && start.at <= at)
+    const after = starts.find(start => start.node === node && start.at > at)
+    return before !== undefined && (after?.disk !== before.disk || after.store !== before.store)
+  })?.at
+}
+
 function hasEventIn(reports: ReadonlyArray<{ readonly at: number }>, since: number, until: number): boolean {
   return reports.some(({ at }) => at >= since && at <= until)
 }

@@ -2,6 +2,7 @@
 
 import { beforeEach, expect, test } from 'vitest'
 import type { MeshChecker } from '../../../sim/mesh/checkers/checker.ts'
+import { firstMemberLossAt } from '../../../sim/mesh/checkers/fault-queries.ts'
 import { flow } from '../../../sim/mesh/checkers/flow.ts'
 import { FlowHistory } from '../../../sim/mesh/flow/flow-history.ts'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
@@ -147,4 +148,17 @@ test.each([
   tasks.skews.push({ at: 40_000, node: 0, ms }, { at: 50_000, node: 0, ms: 0 })
   ran('a', 49_000)
   expect(failures(freeze, 'liveness')).toHaveLength(count)
+})
+
+test.each([
+  ['returns unchanged', {}, undefined],
+  ['returns with another disk', { disk: 2 }, 40_000],
+  ['returns with another member ID', { store: 'b' as StoreId }, 40_000],
+  ['never returns', undefined, 40_000],
+])('a recovery excuses nothing before the loss of a member: the node %s', (_, changes, lostAt) => {
+  const start = { node: 0, store: 'a' as StoreId, boot: 1, startId: 'start', disk: 1 }
+  history.starts.push({ ...start, at: 0 }, { ...start, at: 6000 })
+  history.ends.push({ node: 0, at: 5000 }, { node: 0, at: 40_000 })
+  if (changes !== undefined) history.starts.push({ ...start, ...changes, at: 41_000 })
+  expect(firstMemberLossAt(history)).toBe(lostAt)
 })
