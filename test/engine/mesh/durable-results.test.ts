@@ -35,3 +35,28 @@ test.each([
     await bed.stop()
   },
 )
+
+test('the survivor of a two-node mesh reports earlier and new results, also after a restart', async () => {
+  const bed = new MeshFixture(2, { routed: true, replicas: 2 })
+  // A failed run stays in its record, so every result() call checks the quorum.
+  bed.handle('work', () => Promise.reject(new Error('broken')))
+  await bed.found()
+  const schedule = (id: string) => bed.call(node => node.schedule({ id, name: 'work', retry: false }))
+  const expectResults = async () => {
+    await bed.advance(30_000)
+    for (const id of ['earlier', 'new'])
+      expect(await bed.call(node => node.result(id))).toMatchObject({ state: 'failed' })
+  }
+  await schedule('earlier')
+  await bed.advance(2000)
+  bed.ownerOf('earlier').crash()
+  await bed.advance(30_000)
+  await schedule('new')
+  await expectResults()
+
+  const survivor = bed.up[0]!
+  survivor.crash()
+  await bed.restart(survivor)
+  await expectResults()
+  await bed.stop()
+})
